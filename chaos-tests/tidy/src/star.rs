@@ -10,10 +10,11 @@ const STAR: [(&str, &[&str]); 12] = [
     ("policies", &["vocabulary"]),
     ("raft-store", &["vocabulary", "policies"]),
     // What two hands need that do not know each other (docs/adr/0022).
-    ("openstack", &["vocabulary", "policies"]),
-    ("fencing", &["vocabulary", "policies", "openstack"]),
+    ("openstack", &["vocabulary"]),
+    ("fencing", &["vocabulary", "openstack"]),
+    // Only its tests use the brain: what is imported from a cloud must pass `apply`.
     ("provisioning", &["vocabulary", "policies", "openstack"]),
-    ("ha-agent", &["vocabulary", "policies"]),
+    ("ha-agent", &["vocabulary"]),
     (
         "supervisor",
         &["vocabulary", "policies", "raft-store", "openstack", "fencing", "provisioning", "ha-agent"],
