@@ -20,7 +20,7 @@ TARGET ?=
 SEEDS ?= 200
 LIVENESS_SEEDS ?= 50
 
-.PHONY: help demo bench build quick test real smoke programs tidy test-chaos test-planted lab lab-demo lab-test lab-bench lab-soak lab-down tools fmt-check clippy unit fix fuzz fuzz-keep agent-static test-openstack
+.PHONY: help demo bench build quick test real smoke programs tidy test-chaos test-planted test-released lab lab-demo lab-test lab-bench lab-soak lab-down tools fmt-check clippy unit fix fuzz fuzz-keep agent-static test-openstack
 
 help: ## List the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -66,6 +66,9 @@ lab-down: ## End the lab that is up
 
 test-openstack: ## OpenStack's real services (root, Debian 12): every call, whole failovers (TRIALS="hang hang-volume", default: all, half an hour)
 	@chaos-tests/openstack/test
+
+test-released: programs ## Data, flags, routes and metrics of the last release still work (root; RELEASED_PROGRAMS=FILE: a rolling upgrade too)
+	@chaos-tests/released/check target/debug
 
 test-planted: ## Break a copy of the product in known ways, one at a time: the simulator must find each
 	@$(CARGO) build --quiet $(ALL) --bin chaos
