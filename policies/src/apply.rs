@@ -68,6 +68,11 @@ impl ClusterState {
     /// [`Rejected`] if the command does not fit the state; then only `applied` has changed.
     pub fn apply(&mut self, index: LogIndex, proposal: &Proposal) -> Result<Applied, Rejected> {
         self.applied = index;
+        let needs = proposal.command.needs();
+        if needs > self.level {
+            let why = format!("it needs cluster level {needs}, and the cluster is at level {}", self.level);
+            return Err(Rejected::BadValue { what: "the command".to_owned(), why });
+        }
         let mut story = Story { index, at: proposal.at, events: vec![] };
         self.obey(&mut story, proposal.by.as_str(), &proposal.command)?;
         Ok(Applied { events: story.events })
@@ -148,6 +153,11 @@ impl ClusterState {
 
     fn lead(&mut self, story: &mut Story, leader: LeaderEpoch, step: &Step) -> Result<(), Rejected> {
         match step {
+            Step::Raise { level } if *level > self.level => {
+                self.level = *level;
+                story.tell(&[], format!("cluster level raised to {level}: every member supports it"));
+            }
+            Step::Raise { .. } => {}
             Step::Judge { node, verdict, evidence } => self.judge(story, node, verdict, evidence)?,
             Step::Withhold { node, why } => {
                 self.node_mut(node)?.withheld = Some(why.clone());
@@ -459,7 +469,8 @@ impl ClusterState {
         }
         intent.end = Some((outcome.clone(), at));
         let took = at.since(intent.at);
-        let end = intent.trouble().map_or_else(|| "done".to_owned(), |trouble| format!("failed: {trouble}"));
+        let done = if intent.is_unproven() { "asked, not provable here" } else { "done" };
+        let end = intent.trouble().map_or_else(|| done.to_owned(), |trouble| format!("failed: {trouble}"));
         story.tell(&keys, format!("{what}{} {end} ({token}, {took})", intent.action));
         let action = intent.action.clone();
         if let Some((record, backup, _)) = self.backup_intent(token).filter(|(_, backup, _)| backup.is_over())

@@ -6,7 +6,7 @@ use crate::policy::{Acting, Backups, BadPolicy, Brakes, Detection, Fencing, Poli
 use crate::waiting::Waiting;
 use serde::{Deserialize, Serialize};
 use vocabulary::words::*;
-use vocabulary::{Action, Capabilities, Instance, Node, Outcome, Provider};
+use vocabulary::{Action, Capabilities, Instance, Level, Node, Outcome, Provider};
 
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -229,6 +229,8 @@ impl std::fmt::Display for Object {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Step {
+    /// Every member supports this level: later entries are applied by its rules.
+    Raise { level: Level },
     /// The cluster's belief about a node has changed.
     Judge { node: NodeId, verdict: Verdict, evidence: Evidence },
     /// A failed node is not acted on, and why: a committed refusal.

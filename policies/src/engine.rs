@@ -17,12 +17,15 @@ use crate::watch::{Change, Limits};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
-use vocabulary::{Capabilities, Check, Effect, Finding, Outcome, Power, Report, Seen, Stamp};
+use vocabulary::{Capabilities, Check, Effect, Finding, Level, Outcome, Power, Report, Seen, Stamp};
 
 /// How often each member reports, even if nothing changed: a third of the age at which a report counts no longer.
 pub const REPORT_EVERY: Millis = Millis(1000);
 /// How often a leader reads each BMC's power. Slow enough for BMCs that take a second to answer.
 pub const POWER_POLL: Millis = Millis(10_000);
+/// The same for a fenced node that only power keeps from its volumes. Far less than a server's firmware needs to start, and the
+/// shortest pause that Ironic recommends between commands to a BMC (`min_command_interval`).
+const POWER_POLL_UNISOLATED: Millis = Millis(5_000);
 
 /// What the body tells the brain.
 #[derive(Debug)]
@@ -37,6 +40,8 @@ pub enum Input {
     Leader { leader: Option<MemberId> },
     /// The voters of the cluster.
     Voters(Vec<MemberId>),
+    /// The highest level that every member, voter or not, is known to support.
+    Supported(Level),
     /// News of the watch table.
     Changed { node: NodeId, change: Change },
     /// The kernel of a node was asked.
@@ -206,6 +211,7 @@ impl Engine {
                 self.memory.reports.retain(|member, _| voters.contains(member));
                 self.memory.heard.retain(|member, _| voters.contains(member));
             }
+            Input::Supported(level) => self.memory.supported = level,
             Input::Changed { node, change } => {
                 let Some(record) = self.state.nodes.get(&node) else { return };
                 let has_probe = !record.node.probe.is_empty();
@@ -254,9 +260,9 @@ impl Engine {
     }
 
     fn read_power(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
-        let fenceable = self.state.nodes.get(node).is_some_and(|record| !record.node.fencing.is_empty());
-        if fenceable {
-            self.power_due.insert(node.clone(), now + POWER_POLL);
+        if let Some(record) = self.state.nodes.get(node).filter(|record| !record.node.fencing.is_empty()) {
+            let pause = if record.must_stay_off() { POWER_POLL_UNISOLATED } else { POWER_POLL };
+            self.power_due.insert(node.clone(), now + pause);
             outputs.push(Output::ReadPower { node: node.clone() });
         }
     }
@@ -276,7 +282,7 @@ impl Engine {
         let power = match outcome {
             Outcome::Done(Seen::OffTwice { .. }) => Power::Off,
             Outcome::Done(Seen::On) => Power::On,
-            Outcome::Done(Seen::ReadBack(_) | Seen::Diagnosed(_) | Seen::Accepted)
+            Outcome::Done(Seen::ReadBack(_) | Seen::Asked(_) | Seen::Diagnosed(_) | Seen::Accepted)
             | Outcome::Refused(_)
             | Outcome::Unknown(_) => {
                 return;
@@ -323,6 +329,12 @@ impl Engine {
             let command = Command::TookOver { member: self.me, boot: self.boot };
             return self.propose(command, outputs);
         };
+        if self.memory.supported > self.state.level {
+            self.propose(
+                Command::Lead { leader, step: Step::Raise { level: self.memory.supported } },
+                outputs,
+            );
+        }
         self.poll_power(now, outputs);
         outputs.extend(self.memory.checks.due(now).into_iter().map(Output::Check));
         let mut waiting = BTreeMap::new();
@@ -333,6 +345,7 @@ impl Engine {
         }
         for (token, outcome) in self.memory.in_flight.clone() {
             if let Some(outcome) = outcome {
+                let outcome = self.state.recordable(token, outcome);
                 self.propose(Command::Lead { leader, step: Step::Resolve { token, outcome } }, outputs);
             }
         }

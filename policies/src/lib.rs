@@ -31,6 +31,7 @@ pub mod gap;
 mod judge;
 pub mod keys;
 mod ladder;
+mod level;
 mod memory;
 mod orders;
 mod placement;

@@ -8,7 +8,7 @@ use crate::readiness::Checks;
 use crate::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
-use vocabulary::{Action, Capabilities, Outcome, Power, Report, Sight, Stamp};
+use vocabulary::{Action, Capabilities, Level, Outcome, Power, Report, Sight, Stamp};
 
 /// A report that is older than this is no opinion. Members report once a second and at each change.
 pub const REPORT_AGE_MAX: Millis = Millis(3000);
@@ -49,6 +49,8 @@ impl LastPower {
 pub(crate) struct Memory {
     /// The voters of the Raft cluster.
     pub(crate) voters: BTreeSet<MemberId>,
+    /// The highest level that every member supports.
+    pub(crate) supported: Level,
     /// The newest report of each member, our own included, and a moment of ours after which it was written.
     pub(crate) reports: BTreeMap<MemberId, (Report, Mono)>,
     /// When the newest report of each other member was written, for it to be given back.

@@ -268,7 +268,9 @@ impl ClusterState {
         leader: LeaderEpoch,
         node: &NodeId,
     ) -> Result<(), Rejected> {
-        self.no_plan_about(node)?;
+        if !self.nodes.get(node).is_some_and(NodeRecord::must_stay_off) {
+            self.no_plan_about(node)?;
+        }
         let record = self.node_mut(node)?;
         let NodeState::Quarantined { .. } = record.state else {
             return Err(wrong_state(record, "quarantined"));

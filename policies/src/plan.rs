@@ -218,6 +218,13 @@ impl Plan {
         }
     }
 
+    /// The newest step by which the old node was seen off.
+    pub(crate) fn powered_off(&self) -> Option<&Intent> {
+        let is_off =
+            |action: &Action| matches!(action, Action::PowerOff { node, .. } if *node == self.decision.from);
+        self.intents.iter().rev().find(|intent| is_off(&intent.action) && intent.is_done())
+    }
+
     /// True if what this action wishes for was seen.
     pub(crate) fn did(&self, action: &Action) -> bool {
         self.intents.iter().any(|intent| intent.action == *action && intent.is_done())
@@ -300,12 +307,19 @@ impl Intent {
         matches!(&self.end, Some((Outcome::Done(seen), _)) if self.action.is_shown_by(seen))
     }
 
+    /// True if it is over and proves nothing ([`Seen::Asked`]).
+    pub fn is_unproven(&self) -> bool {
+        self.is_done() && matches!(self.end, Some((Outcome::Done(Seen::Asked(_)), _)))
+    }
+
     /// What the BMC told of why the node died, a line each.
     pub fn told(&self) -> &[String] {
         match &self.end {
             Some((Outcome::Done(Seen::Diagnosed(lines)), _)) => lines,
             Some((
-                Outcome::Done(Seen::OffTwice { .. } | Seen::On | Seen::Accepted | Seen::ReadBack(_))
+                Outcome::Done(
+                    Seen::OffTwice { .. } | Seen::On | Seen::Accepted | Seen::ReadBack(_) | Seen::Asked(_),
+                )
                 | Outcome::Refused(_)
                 | Outcome::Unknown(_),
                 _,
@@ -338,7 +352,7 @@ pub enum Accepted {
         /// How long power was tried.
         tried: Millis,
     },
-    /// Power seen off twice; the instance has nothing that could be revoked.
+    /// Power seen off twice; the instance has nothing that could be revoked provably.
     PowerAlone,
     /// An operator vouched that the node is off; volumes revoked, ports closed.
     OperatorAndIsolation { by: String, reason: String },
@@ -350,12 +364,19 @@ pub struct FenceProof {
     accepted: Accepted,
     power: Option<LogIndex>,
     isolation: Vec<LogIndex>,
+    /// Isolations that were asked for and prove nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unproven: Vec<LogIndex>,
 }
 
 impl FenceProof {
     /// What made it complete.
     pub fn accepted(&self) -> &Accepted {
         &self.accepted
+    }
+    /// True if the node might reach a volume or network again as soon as it has power.
+    pub fn holds_only_while_off(&self) -> bool {
+        !self.unproven.is_empty()
     }
     /// The intents whose outcomes it rests on.
     pub fn rests_on(&self) -> impl Iterator<Item = LogIndex> {
@@ -374,10 +395,15 @@ impl fmt::Display for FenceProof {
                     "{isolated} isolations read back; power tried for {tried}, not proven, accepted by policy"
                 )
             }
+            Accepted::PowerAlone if self.holds_only_while_off() => write!(f, "power seen off twice"),
             Accepted::PowerAlone => write!(f, "power seen off twice; nothing to isolate"),
             Accepted::OperatorAndIsolation { by, reason } => {
                 write!(f, "{by} vouched that it is off ({reason}), {isolated} isolations read back")
             }
+        }?;
+        match self.unproven.len() {
+            0 => Ok(()),
+            unproven => write!(f, "; {unproven} asked, not provable here: it must stay off"),
         }
     }
 }
@@ -412,18 +438,20 @@ pub fn prove(
     vouched: Option<(&str, &str)>,
 ) -> Result<FenceProof, Waiting> {
     let done = |action: &Action| plan.intents.iter().rev().find(|i| i.action == *action && i.is_done());
-    let is_off = |i: &&Intent| {
-        matches!(i.action, Action::PowerOff { .. }) && i.is_done() && i.action.node() == &node.name
-    };
-    let power = plan.intents.iter().rev().find(is_off).map(|intent| intent.token);
+    let power = plan.powered_off().map(|intent| intent.token);
     let wanted = isolation(node, instance);
     let missing: Vec<String> = wanted.iter().filter(|a| done(a).is_none()).map(Action::to_string).collect();
     if !missing.is_empty() {
         return Err(Waiting::IsolationMissing { missing });
     }
-    let isolation: Vec<LogIndex> = wanted.iter().filter_map(|a| done(a).map(|i| i.token)).collect();
-    let isolated = !isolation.is_empty() || policy.fencing.power_alone || instance.is_none();
-    let accepted = match (power, vouched, policy.fencing.isolation_alone) {
+    let ends = || wanted.iter().filter_map(done);
+    let isolation: Vec<LogIndex> = ends().filter(|i| !i.is_unproven()).map(|i| i.token).collect();
+    let unproven: Vec<LogIndex> = ends().filter(|i| i.is_unproven()).map(|i| i.token).collect();
+    let isolated = !wanted.is_empty() || policy.fencing.power_alone || instance.is_none();
+    // Where nothing is isolated, or not all of it provably, no time makes it a proof.
+    let is_whole = !isolation.is_empty() && unproven.is_empty();
+    let isolation_alone = if is_whole { policy.fencing.isolation_alone } else { After::Never };
+    let accepted = match (power, vouched, isolation_alone) {
         (Some(_), _, _) | (None, Some(_), _) if !isolated => {
             return Err(Waiting::NothingToIsolate { node: node.name.clone() });
         }
@@ -432,9 +460,7 @@ pub fn prove(
         (None, Some((by, reason)), _) => {
             Accepted::OperatorAndIsolation { by: by.to_owned(), reason: reason.to_owned() }
         }
-        (None, None, After::Time(after)) if !isolation.is_empty() && tried >= after => {
-            Accepted::IsolationAlone { tried }
-        }
+        (None, None, After::Time(after)) if tried >= after => Accepted::IsolationAlone { tried },
         (None, None, After::Time(_) | After::Never) => {
             return Err(Waiting::PowerProofMissing {
                 node: node.name.clone(),
@@ -444,14 +470,9 @@ pub fn prove(
                     .rev()
                     .filter(|i| matches!(i.action, Action::PowerOff { .. }))
                     .find_map(Intent::trouble),
-                // Where nothing can be isolated, no time makes it a proof.
-                isolation_alone: if isolation.is_empty() {
-                    After::Never
-                } else {
-                    policy.fencing.isolation_alone
-                },
+                isolation_alone,
             });
         }
     };
-    Ok(FenceProof { accepted, power, isolation })
+    Ok(FenceProof { accepted, power, isolation, unproven })
 }

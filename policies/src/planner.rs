@@ -245,6 +245,9 @@ impl<'a> Desk<'a> {
                 Some((action, limit)) => self.take(plan, policy, &action, limit, wishes),
                 None => self.fence(plan, policy, wishes),
             },
+            Phase::Moving | Phase::Starting if self.may_write_again(&plan.decision.from) => {
+                wishes.wait(Subject::Plan(plan.id), Waiting::OldNodeOn { node: plan.decision.from.clone() });
+            }
             Phase::Moving => self.hand_over(plan, policy, wishes),
             Phase::Starting => self.start(plan, policy, wishes),
             Phase::Done | Phase::Replaced | Phase::Cancelled => {}
@@ -290,7 +293,14 @@ impl<'a> Desk<'a> {
         let vouched = from.confirmed_off.as_ref().map(|order| (order.by.as_str(), order.reason.as_str()));
         match prove(plan, &from.node, instance, policy, tried, vouched) {
             Ok(_) => wishes.lead(self.leader, Step::Place { plan: plan.id, tried }),
-            Err(why) => wishes.wait(Subject::Plan(plan.id), why),
+            Err(why) => {
+                let unproven = plan.intents.iter().filter(|intent| intent.is_unproven());
+                let steps: Vec<String> = unproven.map(|intent| intent.action.to_string()).collect();
+                if !steps.is_empty() && plan.powered_off().is_none() {
+                    wishes.wait(Subject::Plan(plan.id), Waiting::IsolationUnproven { steps });
+                }
+                wishes.wait(Subject::Plan(plan.id), why);
+            }
         }
     }
 

@@ -48,6 +48,7 @@ fn clipped(finding: Finding) -> Finding {
     match finding {
         Finding::Fine => Finding::Fine,
         Finding::Unclaimed => Finding::Unclaimed,
+        Finding::Unprovable(words) => Finding::Unprovable(clip(words)),
         Finding::Absent(words) => Finding::Absent(clip(words)),
         Finding::Faulty(words) => Finding::Faulty(clip(words)),
         Finding::CannotTell(words) => Finding::CannotTell(clip(words)),
@@ -69,7 +70,7 @@ impl Checked {
     /// failover goes on without a snapshot.
     fn is_lack(&self) -> bool {
         match (&self.finding, &*self.check) {
-            (Finding::Fine, _)
+            (Finding::Fine | Finding::Unprovable(_), _)
             | (_, Check::Snapshot(_) | Check::Backup(_))
             | (Finding::Faulty(_), Check::Port(_)) => false,
             (Finding::Absent(_) | Finding::Unclaimed, _)
@@ -82,9 +83,17 @@ impl Checked {
 /// Looks up what was found of an object, if it is not fine.
 pub(crate) type Trouble<'a> = &'a dyn Fn(&Check) -> Option<Checked>;
 
-/// What the instance would lack in a failover: its volumes, its boot source, and ports that could not be closed.
+/// What the instance would lack in a failover: its volumes, its boot source, and ports that could not be closed. A node
+/// without a fencing device also lacks a proof wherever its isolation is not provable.
 pub(crate) fn lacks(instance: &Instance, from: &Node, trouble: Trouble) -> Option<Waiting> {
-    not_ready(needs(instance).chain(ports(from)), trouble, Checked::is_lack)
+    let no_proof =
+        |checked: &Checked| from.fencing.is_empty() && matches!(checked.finding, Finding::Unprovable(_));
+    not_ready(needs(instance).chain(ports(from)), trouble, |checked| checked.is_lack() || no_proof(checked))
+}
+
+/// What a fence of the instance's node takes away from it.
+pub(crate) fn isolated(instance: &Instance, from: &Node) -> impl Iterator<Item = Check> {
+    instance.volumes.iter().cloned().map(Check::Volume).chain(ports(from))
 }
 
 /// What an instance needs wherever it runs.
@@ -127,7 +136,7 @@ pub(crate) fn taken(node: &Node, trouble: Trouble) -> Option<Finding> {
 fn is_out(finding: &Finding) -> bool {
     match finding {
         Finding::Absent(_) | Finding::Faulty(_) | Finding::Unclaimed => true,
-        Finding::Fine | Finding::CannotTell(_) => false,
+        Finding::Fine | Finding::Unprovable(_) | Finding::CannotTell(_) => false,
     }
 }
 
@@ -267,12 +276,16 @@ impl Checks {
         let kind = std::mem::discriminant(&finding);
         let last = object.found.take().filter(|last| std::mem::discriminant(&last.finding) == kind);
         let pause = match &finding {
-            Finding::Fine | Finding::CannotTell(_) => pause(&check),
+            Finding::Fine | Finding::Unprovable(_) | Finding::CannotTell(_) => pause(&check),
             Finding::Absent(_) | Finding::Faulty(_) | Finding::Unclaimed => CHECK_AGAIN,
         };
         match finding {
             Finding::Fine => drop(self.troubled.remove(&check)),
-            Finding::Absent(_) | Finding::Faulty(_) | Finding::Unclaimed | Finding::CannotTell(_) => {
+            Finding::Absent(_)
+            | Finding::Faulty(_)
+            | Finding::Unclaimed
+            | Finding::Unprovable(_)
+            | Finding::CannotTell(_) => {
                 self.troubled.insert(Arc::clone(&check));
             }
         }

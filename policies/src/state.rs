@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use vocabulary::words::*;
-use vocabulary::{Action, Capabilities, Instance, Node, Provider};
+use vocabulary::{Action, Capabilities, Instance, Level, Node, Provider};
 
 /// Finished plans that are kept for `hactl failover list`; older ones are only in the history.
 pub const PLANS_KEPT_MAX: usize = 500;
@@ -21,6 +21,9 @@ pub const OBJECTS_MAX: usize = 20_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
     pub applied: LogIndex,
+    /// The rules by which the next entry is applied.
+    #[serde(default, skip_serializing_if = "Level::is_first")]
+    pub level: Level,
     pub leadership: Option<Leadership>,
     /// May the cluster act by itself?
     pub armed: Armed,
@@ -186,6 +189,11 @@ impl LastTakeover {
 }
 
 impl NodeRecord {
+    /// True if it is fenced, and only power keeps it from a volume or network that another node has (R3).
+    pub fn must_stay_off(&self) -> bool {
+        matches!(&self.state, NodeState::Quarantined { proof, .. } if proof.holds_only_while_off())
+    }
+
     /// Its hardware: as declared, and as found where nothing is declared.
     pub fn capabilities(&self) -> Cow<'_, Capabilities> {
         let declared = &self.node.capabilities;
@@ -312,6 +320,7 @@ impl Default for ClusterState {
         let record = |policy| PolicyRecord { policy, version: LogIndex(0), order: preset.clone() };
         ClusterState {
             applied: LogIndex(0),
+            level: Level::FIRST,
             leadership: None,
             armed: Armed { armed: false, order },
             providers: BTreeMap::new(),

@@ -189,7 +189,9 @@ impl ClusterState {
             return self.wants_backup(effect);
         }
         let node = effect.action.node();
-        let Some(record) = self.nodes.get(node).filter(|_| self.plan_of_node(node).is_none()) else {
+        let Some(record) =
+            self.nodes.get(node).filter(|it| it.must_stay_off() || self.plan_of_node(node).is_none())
+        else {
             return false;
         };
         let is_it = |by_hand: &&ByHand| by_hand.intent.token == effect.token && by_hand.intent.end.is_none();

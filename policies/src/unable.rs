@@ -1,16 +1,17 @@
-//! What policies want of volumes and storage cannot do: snapshots before a failover gives a volume on, and backups.
+//! What policies want and providers cannot do: snapshots, backups, and a proof of isolation that would do without power.
 //!
 //! Why it exists: nothing fails for want of a snapshot, so nobody would notice before it is needed. Some of it a provider's
 //! kind tells; the rest the leader has asked the providers. What it never does: take "not asked" for "cannot".
 
-use crate::readiness::{Checked, likes};
+use crate::policy::After;
+use crate::readiness::{Checked, isolated, likes};
 use crate::state::ClusterState;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use vocabulary::{Check, Finding, InstanceId, PolicyId, Provider, ProviderKind};
 
-/// A volume of which a policy wants more than its storage can do.
+/// A volume or port of which a policy wants more than its provider can do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unable {
     pub policy: PolicyId,
@@ -36,6 +37,15 @@ impl Unable {
                     all.push(Unable { policy, instance, check, why });
                 }
             }
+            let policy = state.policies.get(&record.policy);
+            let relies = policy.is_some_and(|it| it.policy.fencing.isolation_alone != After::Never);
+            let from = state.nodes.get(&record.node).filter(|_| relies);
+            for check in from.into_iter().flat_map(|from| isolated(&record.instance, &from.node)) {
+                if let Some(finding @ Finding::Unprovable(_)) = asked.get(&check) {
+                    let (policy, instance) = (record.policy.clone(), instance.clone());
+                    all.push(Unable { policy, instance, check, why: finding.to_string() });
+                }
+            }
         }
         all
     }
@@ -56,7 +66,10 @@ fn no_storage(provider: &Provider) -> Option<&'static str> {
 impl fmt::Display for Unable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Unable { policy, instance, check, why } = self;
-        write!(f, "instance/{instance}: policy {policy} wants {check}: {why}")
+        let is_isolation = matches!(check, Check::Volume(_) | Check::Port(_));
+        let wants =
+            if is_isolation { "sets fencing.isolation_alone, which cannot apply to" } else { "wants" };
+        write!(f, "instance/{instance}: policy {policy} {wants} {check}: {why}")
     }
 }
 
@@ -67,14 +80,34 @@ mod tests {
     use crate::coverage::tests::{PROVIDER, instance, node};
     use vocabulary::{LogIndex, Millis, Wall};
 
-    #[test]
-    fn what_storage_cannot_is_told_where_a_policy_wants_it() {
+    fn cluster() -> ClusterState {
         let volumes = "volumes = [{ provider = \"sw\", volume = \"v1\" }]";
         let text = [PROVIDER.to_owned(), node("n1", "r1"), instance("web", "n1", volumes)].concat();
         let documents: Documents = toml::from_str(&text).unwrap();
         let mut state = ClusterState::default();
         let command = Command::Describe(Box::new(documents));
         state.apply(LogIndex(1), &Proposal { at: Wall(0), by: "test".to_owned(), command }).unwrap();
+        state
+    }
+
+    #[test]
+    fn unprovable_isolation_is_told_where_a_policy_relies_on_it() {
+        let mut state = cluster();
+        let volume = state.instances.values().next().unwrap().instance.volumes[0].clone();
+        let (check, finding) =
+            (Check::Volume(volume).into(), Finding::Unprovable("no sessions shown".to_owned()));
+        let checks = [Checked { check, finding, age: Millis(0), lasting: Millis(0) }];
+        let told: Vec<String> = Unable::all(&state, &checks).iter().map(ToString::to_string).collect();
+        let line = "instance/web: policy quick sets fencing.isolation_alone, which cannot apply to volume v1 at sw: \
+                    isolation cannot be proven, so a failover needs power seen off: no sessions shown";
+        assert_eq!(told, [line]);
+        state.policies.values_mut().for_each(|record| record.policy.fencing.isolation_alone = After::Never);
+        assert_eq!(Unable::all(&state, &checks), []);
+    }
+
+    #[test]
+    fn what_storage_cannot_is_told_where_a_policy_wants_it() {
+        let mut state = cluster();
         assert_eq!(Unable::all(&state, &[]), [], "no policy wants anything");
         for record in state.policies.values_mut() {
             record.policy.backups.kept = 1;

@@ -131,6 +131,8 @@ pub enum Waiting {
         /// When isolation alone will do.
         isolation_alone: After,
     },
+    /// These steps were asked for and prove nothing, so only power seen off completes the fence.
+    IsolationUnproven { steps: Vec<String> },
     /// Power is proven, but the node has no port and the instance no volume to revoke, and the policy wants more.
     NothingToIsolate { node: NodeId },
     /// An older, contradicting command may still take effect (R5).
@@ -175,6 +177,8 @@ pub enum Waiting {
     Unclean { why: String },
     /// The node is quarantined, and yet its power is on: somebody switched it on, or its BMC answers again.
     QuarantinedButOn { node: NodeId },
+    /// The old node came on again and may still reach its volumes or networks; the failover pauses until it is off.
+    OldNodeOn { node: NodeId },
     /// The node is quarantined, and yet something beats under its name.
     QuarantinedButAlive { node: NodeId },
 }
@@ -280,12 +284,22 @@ impl fmt::Display for Waiting {
                     Finding::Fine | Finding::Absent(_) | Finding::Faulty(_) | Finding::Unclaimed => {
                         write!(f, "; {check}: {finding}")
                     }
+                    Finding::Unprovable(why) => {
+                        write!(f, "; its node has no fencing device, and isolation of {check} cannot be proven: {why}")
+                    }
                     Finding::CannotTell(words) => {
                         write!(f, "; {check}: for more than {CANNOT_TELL_MAX} nobody can tell: {words}")
                     }
                 })
             }
             Waiting::IsolationMissing { missing } => write!(f, "not yet isolated: {}", missing.join(", ")),
+            Waiting::IsolationUnproven { steps } => {
+                write!(
+                    f,
+                    "power must be seen off, because these steps cannot be proven here: {}",
+                    steps.join(", ")
+                )
+            }
             Waiting::PowerProofMissing { node, last, isolation_alone } => {
                 write!(f, "{node} is not proven to be off")?;
                 if let Some(last) = last {
@@ -332,6 +346,12 @@ impl fmt::Display for Waiting {
             }
             Waiting::QuarantinedButOn { node } => {
                 write!(f, "{node} is quarantined and must not run, but its power is on: it is switched off")
+            }
+            Waiting::OldNodeOn { node } => {
+                write!(
+                    f,
+                    "paused: {node} came on again and its isolation is not proven; if it cannot be powered off from here, unplug it and run `hactl node maintenance on {node}`"
+                )
             }
             Waiting::QuarantinedButAlive { node } => {
                 write!(

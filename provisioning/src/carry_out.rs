@@ -77,6 +77,9 @@ async fn see(
         match provider.look(wish, deadline).await {
             Ok(State { stage: Stage::There, reading }) => return Outcome::Done(Seen::ReadBack(reading)),
             Ok(State { stage, reading }) => match (stage, answer) {
+                (Stage::Unprovable, Answer::Accepted) => return Outcome::Done(Seen::Asked(reading)),
+                // No reading will tell whether the request arrived.
+                (Stage::Unprovable, Answer::Missing { .. }) => return no_answer(sent),
                 // Without its word that it took the command, it may speak of an earlier one.
                 (Stage::Failed, Answer::Accepted) => {
                     return Outcome::Unknown(Doubt::Failed { waited: waited(sent), last: reading });

@@ -130,6 +130,8 @@ pub struct State {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     There,
+    /// An isolation that reads as wished, and would read the same if the node still had access.
+    Unprovable,
     /// Not yet, or it was not asked for.
     NotYet,
     /// Not, and nobody is at it; asking twice does no harm, however late the first comes.
@@ -142,6 +144,11 @@ impl State {
     /// One that is as wished, or is not yet.
     pub fn new(holds: bool, reading: String) -> State {
         State { stage: if holds { Stage::There } else { Stage::NotYet }, reading }
+    }
+
+    /// An isolation whose reading proves nothing, and why. It is asked for even if it reads so already.
+    pub fn unprovable(reading: impl std::fmt::Display, why: impl std::fmt::Display) -> State {
+        State { stage: Stage::Unprovable, reading: format!("{reading}; {why}") }
     }
 
     /// One that is not as wished, and that the provider does nothing about.

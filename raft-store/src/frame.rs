@@ -178,6 +178,9 @@ pub(crate) enum Purpose {
 /// The first frame.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
+    /// The highest cluster level that the sender supports; 0 from a program that names none.
+    #[serde(default)]
+    pub(crate) level: u32,
     pub(crate) protocol: u32,
     pub(crate) cluster: String,
     /// Who speaks; must match the certificate.
@@ -190,6 +193,9 @@ pub(crate) struct Hello {
 /// The answer to a hello that was accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Welcome {
+    /// The highest cluster level that the sender supports; 0 from a program that names none.
+    #[serde(default)]
+    pub(crate) level: u32,
     pub(crate) store: u64,
 }
 
@@ -334,7 +340,7 @@ mod tests {
 
         #[test]
         fn a_damaged_hello_never_panics(at in 0_usize..100, to in any::<u8>(), cluster in ".{0,40}") {
-            let hello = Hello { protocol: PROTOCOL, cluster, member: 3, store: 7, purpose: Purpose::Append };
+            let hello = Hello { level: 2, protocol: PROTOCOL, cluster, member: 3, store: 7, purpose: Purpose::Append };
             let mut frame = Frame::json(Kind::Hello, 0, &hello).unwrap();
             prop_assert_eq!(&frame.parse::<Hello>().unwrap(), &hello);
             if let Some(byte) = frame.body.get_mut(at) {

@@ -9,7 +9,7 @@ use crate::frame::{
 };
 use crate::ground::{Stream, Wire};
 use crate::peers::Acquaintances;
-use policies::{MemberId, Millis};
+use policies::{Level, MemberId, Millis};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -167,6 +167,7 @@ async fn refuse_until(end: Instant, route: &Route, why: &str, jobs: &mut mpsc::R
 async fn connect(route: &Route) -> io::Result<Box<dyn Stream>> {
     let mut stream = route.wire.dial(route.peer.0, &route.address).await?;
     let hello = Hello {
+        level: Level::NEWEST.into(),
         protocol: PROTOCOL,
         cluster: route.cluster.clone(),
         member: route.me.0,
@@ -180,7 +181,7 @@ async fn connect(route: &Route) -> io::Result<Box<dyn Stream>> {
         return Err(io::Error::other(format!("it refused us: {}", refusal.why)));
     }
     let welcome = answer.parse::<Welcome>().map_err(io::Error::other)?;
-    route.acquaintances.meet(route.peer, welcome.store).await.map_err(io::Error::other)?;
+    route.acquaintances.meet(route.peer, welcome.store, welcome.level).await.map_err(io::Error::other)?;
     Ok(stream)
 }
 

@@ -18,7 +18,7 @@ use crate::store::StoreEvent;
 use crate::types::{Entry, LogId, Types, Vote};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{Raft, Snapshot, TokioInstant};
-use policies::{MemberId, Millis, causes};
+use policies::{Level, MemberId, Millis, causes};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -153,7 +153,7 @@ async fn handshake(service: &Service, knock: Knock) -> io::Result<(Box<dyn Strea
     let first = frame::read(&mut stream, HELLO_BYTES_MAX).await?;
     match check_hello(service, &proven, &first).await {
         Ok(hello) => {
-            let welcome = Welcome { store: service.identity.store };
+            let welcome = Welcome { level: Level::NEWEST.into(), store: service.identity.store };
             let frame = Frame::json(Kind::Welcome, 0, &welcome).map_err(io::Error::other)?;
             frame::write(&mut stream, &frame).await?;
             Ok((stream, hello))
@@ -181,7 +181,7 @@ async fn check_hello(service: &Service, proven: &Proven, first: &Frame) -> Resul
     if !proven(hello.member) {
         return Err(Refused::Certificate(member));
     }
-    service.acquaintances.meet(member, hello.store).await?;
+    service.acquaintances.meet(member, hello.store, hello.level).await?;
     Ok(hello)
 }
 

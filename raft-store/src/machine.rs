@@ -198,7 +198,7 @@ impl RaftSnapshotBuilder<Types> for Builder {
         };
         // Off the runtime: tens of megabytes take long enough to delay a heartbeat.
         let state = Arc::clone(&self.state);
-        let sealed = self.disk.workers.run(move || seal::seal(&*state)).await;
+        let sealed = self.disk.workers.run(move || seal::seal_state(&state)).await;
         let unsealed = |error: AnyError| StorageError::IO { source: IoError::write_snapshot(None, error) };
         let sealed = sealed.map_err(|error| unsealed(AnyError::error(causes(&error))))?;
         let data = sealed.map_err(|error| unsealed(AnyError::error(causes(&error))))?;

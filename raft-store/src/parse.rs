@@ -81,7 +81,7 @@ fn crossed(entry: LogEntry) -> LogEntry {
 
 /// Puts a record's head before `json`, as if this member had written it.
 pub fn sealed(json: &[u8]) -> Vec<u8> {
-    [&seal::head(json)[..], json].concat()
+    [&seal::head(seal::VERSION, json)[..], json].concat()
 }
 
 /// A frame of this kind, as it goes over the wire.

@@ -10,7 +10,8 @@ use crate::frame::{Frame, Kind, Purpose};
 use crate::ground::Wire;
 use crate::identity::Identity;
 use crate::link::{Link, Route};
-use policies::MemberId;
+use crate::machine::Shared;
+use policies::{Level, MemberId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -26,6 +27,10 @@ pub(crate) enum Stranger {
          vote; run `hactl member remove {member}` and let it join again under a new id"
     )]
     OtherStore { member: MemberId, known: u64, found: u64 },
+    #[error(
+        "{member} supports cluster level {supports}, but the cluster is at level {level}; upgrade ha-supervisord on {member}"
+    )]
+    TooOld { member: MemberId, supports: Level, level: Level },
     #[error("remember the store of {member}")]
     Disk {
         member: MemberId,
@@ -40,16 +45,30 @@ pub(crate) struct Acquaintances {
     disk: Arc<Disk>,
     /// Locked while it is written, so that an older list never follows a newer one to disk.
     known: tokio::sync::Mutex<BTreeMap<u64, u64>>,
+    /// What each member supported at its last handshake. Not on disk: its program may be another by our next start.
+    levels: Mutex<BTreeMap<MemberId, Level>>,
+    state: Shared,
 }
 
 impl Acquaintances {
-    pub(crate) fn open(disk: Arc<Disk>) -> Result<Acquaintances, DiskError> {
+    pub(crate) fn open(disk: Arc<Disk>, state: Shared) -> Result<Acquaintances, DiskError> {
         let known = tokio::sync::Mutex::new(disk.acquaintances()?);
-        Ok(Acquaintances { disk, known })
+        Ok(Acquaintances { disk, known, levels: Mutex::default(), state })
     }
 
-    /// Compares `store` with what we remember of `member`, and remembers it if that is nothing.
-    pub(crate) async fn meet(&self, member: MemberId, store: u64) -> Result<(), Stranger> {
+    pub(crate) fn supports(&self, member: MemberId) -> Option<Level> {
+        self.levels.lock().unwrap_or_else(PoisonError::into_inner).get(&member).copied()
+    }
+
+    /// Compares `store` with what we remember of `member`, and remembers it if that is nothing. Refuses a program
+    /// that would apply the log by other rules than ours.
+    pub(crate) async fn meet(&self, member: MemberId, store: u64, announced: u32) -> Result<(), Stranger> {
+        let supports = Level::shared_with(announced);
+        self.levels.lock().unwrap_or_else(PoisonError::into_inner).insert(member, supports);
+        let level = self.state.read().unwrap_or_else(PoisonError::into_inner).level;
+        if supports < level {
+            return Err(Stranger::TooOld { member, supports, level });
+        }
         let mut known = self.known.lock().await;
         match known.get(&member.0) {
             Some(&same) if same == store => Ok(()),

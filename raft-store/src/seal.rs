@@ -6,18 +6,22 @@
 //! JSON, because an operator with nothing but `strings` can read it at three in the morning, and because unknown
 //! fields survive a downgrade; the log holds tens of entries a second at most. The checksum covers the version byte.
 
+use policies::ClusterState;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Version of the records' form. A program reads its own and all earlier ones.
-const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
+/// The same form, for a state above the first cluster level. A program that knows nothing of levels would skip that field and
+/// go on by the wrong rules; this number makes it refuse the record.
+const VERSION_RAISED: u8 = 2;
 const HEAD_BYTES: usize = 5;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BadRecord {
     #[error("it has {0} bytes, fewer than a record's head")]
     Short(usize),
-    #[error("it was written in version {0}; this program knows version {VERSION}")]
+    #[error("it was written in version {0}; this program knows versions up to {VERSION_RAISED}")]
     Version(u8),
     #[error("its checksum is {found:08x}, but {stored:08x} was stored with it")]
     Checksum { stored: u32, found: u32 },
@@ -33,23 +37,31 @@ fn checksum(version: u8, json: &[u8]) -> u32 {
 }
 
 pub(crate) fn seal<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Error> {
+    seal_as(VERSION, value)
+}
+
+pub(crate) fn seal_state(state: &ClusterState) -> Result<Vec<u8>, serde_json::Error> {
+    seal_as(if state.level.is_first() { VERSION } else { VERSION_RAISED }, state)
+}
+
+fn seal_as<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, serde_json::Error> {
     let mut bytes = vec![0; HEAD_BYTES];
     serde_json::to_writer(&mut bytes, value)?;
-    let head = head(bytes.get(HEAD_BYTES..).unwrap_or_default());
+    let head = head(version, bytes.get(HEAD_BYTES..).unwrap_or_default());
     bytes.iter_mut().zip(head).for_each(|(byte, value)| *byte = value);
     Ok(bytes)
 }
 
 /// What stands before the JSON of a record.
-pub(crate) fn head(json: &[u8]) -> [u8; HEAD_BYTES] {
-    let [crc0, crc1, crc2, crc3] = checksum(VERSION, json).to_le_bytes();
-    [VERSION, crc0, crc1, crc2, crc3]
+pub(crate) fn head(version: u8, json: &[u8]) -> [u8; HEAD_BYTES] {
+    let [crc0, crc1, crc2, crc3] = checksum(version, json).to_le_bytes();
+    [version, crc0, crc1, crc2, crc3]
 }
 
 pub(crate) fn open<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BadRecord> {
     let (&[version, crc0, crc1, crc2, crc3], json) =
         bytes.split_first_chunk::<HEAD_BYTES>().ok_or(BadRecord::Short(bytes.len()))?;
-    if version != VERSION {
+    if !(VERSION..=VERSION_RAISED).contains(&version) {
         return Err(BadRecord::Version(version));
     }
     let stored = u32::from_le_bytes([crc0, crc1, crc2, crc3]);
@@ -64,6 +76,15 @@ pub(crate) fn open<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BadRecord> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn only_a_raised_state_is_closed_to_the_first_release() {
+        for (level, version) in [(policies::Level::FIRST, 1), (policies::Level::PROOFS, 2)] {
+            let state = ClusterState { level, ..ClusterState::default() };
+            let bytes = seal_state(&state).unwrap();
+            assert_eq!((bytes[0], open::<ClusterState>(&bytes).unwrap()), (version, state));
+        }
+    }
 
     proptest! {
         #[test]

@@ -23,7 +23,7 @@ use openraft::error::{CheckIsLeaderError, ClientWriteError, InitializeError, Raf
 use openraft::metrics::RaftMetrics;
 use openraft::{Raft, ServerState, SnapshotPolicy};
 use policies::{
-    Applied, ClusterState, LeaderEpoch, LogIndex, MemberId, Millis, Mono, Proposal, Rejected, causes,
+    Applied, ClusterState, LeaderEpoch, Level, LogIndex, MemberId, Millis, Mono, Proposal, Rejected, causes,
 };
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -84,6 +84,14 @@ pub enum ProposeError {
     /// It is too large; nothing was proposed.
     #[error("the proposal has {found} bytes, more than {PROPOSAL_BYTES_MAX}")]
     TooLarge { found: usize },
+    /// Not every member could read it; nothing was proposed.
+    #[error("this needs cluster level {needs}, and the cluster is at level {level}")]
+    AboveLevel {
+        needs: Level,
+        level: Level,
+        /// Members that are not known to support it. None: the level is about to be raised.
+        behind: Vec<MemberId>,
+    },
     #[error("this member's memory is dead: {0}")]
     Fatal(String),
 }
@@ -202,7 +210,8 @@ impl Store {
         let machine = Machine::open(Arc::clone(&disk), events.clone(), recorder).map_err(damaged)?;
         let (state, took_over) = (machine.shared(), machine.took_over());
         let gate = Arc::new(Gate::new(home.fresh, started, timing.election_max));
-        let acquaintances = Arc::new(Acquaintances::open(Arc::clone(&disk)).map_err(damaged)?);
+        let acquaintances =
+            Arc::new(Acquaintances::open(Arc::clone(&disk), Arc::clone(&state)).map_err(damaged)?);
         let network = Network {
             peers: Arc::new(Peers::new(home.identity.clone(), wire, timing, Arc::clone(&acquaintances))),
             gate: Arc::clone(&gate),
@@ -274,7 +283,7 @@ impl Store {
     /// before this returns.
     ///
     /// # Errors
-    /// [`ProposeError::NotLeader`] and [`ProposeError::TooLarge`] mean that nothing was proposed; after
+    /// [`ProposeError::NotLeader`], `TooLarge` and `AboveLevel` mean that nothing was proposed; after
     /// [`ProposeError::OutcomeUnknown`] only the log can tell.
     pub async fn propose(
         &self,
@@ -293,6 +302,12 @@ impl Store {
                 },
                 ProposeError::Fatal,
             ));
+        }
+        let (needs, level) = (proposal.command.needs(), self.read(|state| state.level));
+        if needs > level {
+            let members = self.members().into_iter().map(|member| member.id);
+            let behind = members.filter(|id| self.supports(*id) < Some(needs)).collect();
+            return Err(ProposeError::AboveLevel { needs, level, behind });
         }
         let limit = self.inner.timing.propose_limit;
         let written = self.inner.raft.client_write(proposal);
@@ -381,6 +396,15 @@ impl Store {
 
     pub(crate) fn member(&self, id: MemberId) -> Option<Member> {
         self.members().into_iter().find(|member| member.id == id)
+    }
+
+    /// The highest cluster level that both this member and that one support; `None` if they have not spoken since our start.
+    pub fn supports(&self, id: MemberId) -> Option<Level> {
+        if id == self.inner.me {
+            Some(Level::NEWEST)
+        } else {
+            self.inner.network.peers.acquaintances.supports(id)
+        }
     }
 
     /// Who leads, as far as we can see.

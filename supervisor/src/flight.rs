@@ -139,6 +139,7 @@ impl Recorder {
             | Input::Installed(_)
             | Input::Leader { .. }
             | Input::Voters(_)
+            | Input::Supported(_)
             | Input::Report(_)
             | Input::Found { .. }
             | Input::Checked { .. }

@@ -224,6 +224,7 @@ impl Metrics {
             Step::CutAgain { node } => self.cut_again.with_label_values(&[node.as_str()]).inc(),
             Step::Stick { why: Some(_), .. } => self.failovers.with_label_values(&["stuck"]).inc(),
             Step::Stick { why: None, .. }
+            | Step::Raise { .. }
             | Step::Intend { .. }
             | Step::Resolve { .. }
             | Step::Place { .. }

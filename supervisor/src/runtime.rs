@@ -19,7 +19,7 @@ use fencing::{Console, Look};
 use ha_agent::key::Key;
 use policies::watch::Limits;
 use policies::{
-    BootId, Command, Engine, Input, LogIndex, MemberId, Millis, NodeId, Output, Proposal, ProviderId,
+    BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, NodeId, Output, Proposal, ProviderId,
     Refusal, Report, View,
 };
 use provisioning::inventory::Census;
@@ -114,6 +114,7 @@ struct Loop<O: Outside> {
     results: mpsc::Sender<Finding>,
     tasks: JoinSet<()>,
     voters: Vec<MemberId>,
+    supported: Level,
     viewed: Instant,
     recorder: Recorder,
     consoles: Consoles<O::Power>,
@@ -154,6 +155,7 @@ impl<O: Outside> Runtime<O> {
             results,
             tasks,
             voters,
+            supported: Level::FIRST,
             viewed,
             recorder,
             consoles: Consoles::default(),
@@ -258,7 +260,14 @@ impl<O: Outside> Loop<O> {
 
     fn tick(&mut self) {
         self.poll();
-        let voters = self.store.members().into_iter().filter(|member| member.voter).map(|member| member.id);
+        let members = self.store.members();
+        let supported = members.iter().map(|member| self.store.supports(member.id)).min();
+        let supported = supported.flatten().unwrap_or(Level::FIRST);
+        if supported != self.supported {
+            self.supported = supported;
+            self.feed(Input::Supported(supported));
+        }
+        let voters = members.into_iter().filter(|member| member.voter).map(|member| member.id);
         let voters: Vec<MemberId> = voters.collect();
         if voters != self.voters {
             self.voters.clone_from(&voters);

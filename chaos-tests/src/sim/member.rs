@@ -262,7 +262,11 @@ async fn serve(store: &Store, call: Call) -> Option<Served> {
             let answer = match store.propose((*proposal).clone()).await {
                 Ok((index, _)) => Answer::Committed(index),
                 Err(ProposeError::OutcomeUnknown { .. }) => Answer::Unknown,
-                Err(ProposeError::NotLeader { .. } | ProposeError::TooLarge { .. }) => Answer::Failed,
+                Err(
+                    ProposeError::NotLeader { .. }
+                    | ProposeError::TooLarge { .. }
+                    | ProposeError::AboveLevel { .. },
+                ) => Answer::Failed,
                 Err(ProposeError::Fatal(_)) => Answer::Unknown,
             };
             Some(Served::Answer { request, answer })

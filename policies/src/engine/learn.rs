@@ -142,7 +142,7 @@ impl Engine {
                     self.memory.checks.ask_again(&record.node, now);
                 }
             }
-            Step::Withhold { .. } | Step::Stick { .. } | Step::Lapse { .. } => {}
+            Step::Raise { .. } | Step::Withhold { .. } | Step::Stick { .. } | Step::Lapse { .. } => {}
         }
         if self.memory.intents.len() > INTENTS_REMEMBERED_MAX {
             self.forget_intents();

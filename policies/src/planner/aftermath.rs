@@ -3,7 +3,7 @@
 //! Why it exists: a fence is for good only if somebody looks after it. What it never does: give the node anything.
 
 use super::*;
-use crate::memory::POWER_AGE_MAX;
+use crate::memory::{LastPower, POWER_AGE_MAX};
 use crate::waiting::Subject;
 use vocabulary::Power;
 
@@ -27,7 +27,7 @@ impl Desk<'_> {
                 wishes.wait(subject, Waiting::QuarantinedButOn { node });
                 self.cut_again(record, wishes);
             }
-            _ if self.still_beats(&node, proof) => {
+            _ if self.still_beats(record, proof) => {
                 wishes.wait(subject, Waiting::QuarantinedButAlive { node });
             }
             Some(why) => wishes.wait(subject, Waiting::Unclean { why: why.to_owned() }),
@@ -36,26 +36,41 @@ impl Desk<'_> {
     }
 
     /// True if a fenced node is heard although it would have fallen silent by now.
-    fn still_beats(&self, node: &NodeId, proof: &FenceProof) -> bool {
+    fn still_beats(&self, record: &NodeRecord, proof: &FenceProof) -> bool {
+        let node = &record.node.name;
         let policy = self.state.policy_of_node(node);
         let silence = policy.map_or(Millis(0), |(_, record)| record.policy.detection.suspect_after);
         let settles = Millis(silence.0.saturating_mul(2));
         self.sights.heard_in(node).is_some()
-            && !proof.rests_on().any(|token| self.memory.ended_within(token, settles, self.now))
+            && !fenced_by(record, proof).any(|token| self.memory.ended_within(token, settles, self.now))
     }
 
-    /// True if a fenced node reads on, by a reading that is newer than what switched it off, and no failover is about it any more.
+    /// True if a fenced node reads on, by a reading that is newer than what switched it off. One that is isolated is left until
+    /// no failover is about it. One that is not cannot wait, and a heartbeat or an unfinished power-off counts as well.
     fn is_on_again(&self, record: &NodeRecord, proof: &FenceProof) -> bool {
+        let node = &record.node.name;
         let is_recent = |token| self.memory.ended_within(token, POWER_AGE_MAX, self.now);
-        let cuts = record.power_offs().map(|intent| intent.token);
-        self.memory.power(&record.node.name) == Some(Power::On)
-            && self.state.plan_of_node(&record.node.name).is_none()
-            && !proof.rests_on().chain(cuts).any(is_recent)
+        let reads_on = self.memory.power(node) == Some(Power::On) && !fenced_by(record, proof).any(is_recent);
+        match proof.holds_only_while_off() {
+            true => reads_on || self.still_beats(record, proof) || is_being_cut(record),
+            false => reads_on && self.state.plan_of_node(node).is_none(),
+        }
     }
 
-    /// A fence is for good: what is on again, by whomever, is switched off again.
+    /// True if only power keeps this fenced node from its volumes and networks, and it may be on. Here a reading of any age
+    /// counts: it only makes a failover wait for the next one.
+    pub(super) fn may_write_again(&self, node: &NodeId) -> bool {
+        let Some(record) = self.state.nodes.get(node) else { return false };
+        let NodeState::Quarantined { proof, .. } = &record.state else { return false };
+        let read_on = || self.memory.presence(node, self.now).power == LastPower::Read(Power::On);
+        proof.holds_only_while_off() && (read_on() || self.is_on_again(record, proof))
+    }
+
+    /// A fence is for good: what is on again, by whomever, is switched off again. Disarming does not stop that where the node
+    /// would become a second writer.
     fn cut_again(&self, record: &NodeRecord, wishes: &mut Wishes) {
-        let hands_off = !self.state.armed.armed || record.maintenance.is_some();
+        let disarmed = !self.state.armed.armed && !record.must_stay_off();
+        let hands_off = disarmed || record.maintenance.is_some();
         if hands_off || record.node.fencing.is_empty() || record.is_ordered() {
             return;
         }
@@ -110,4 +125,17 @@ impl Desk<'_> {
             }
         }
     }
+}
+
+/// The steps of its fence, and what switched it off since.
+fn fenced_by(record: &NodeRecord, proof: &FenceProof) -> impl Iterator<Item = LogIndex> {
+    proof.rests_on().chain(record.power_offs().map(|intent| intent.token))
+}
+
+/// True if it was to be switched off again during this quarantine, and has not been seen off since. In maintenance an operator
+/// answers for it.
+fn is_being_cut(record: &NodeRecord) -> bool {
+    let NodeState::Quarantined { plan, .. } = &record.state else { return false };
+    let last = record.power_offs().next_back();
+    record.maintenance.is_none() && last.is_some_and(|last| last.token.0 > plan.0 && !last.is_done())
 }

@@ -76,6 +76,8 @@ pub enum Finding {
     Faulty(String),
     /// A node that is free, and that its cloud could give to anybody: nobody has claimed it.
     Unclaimed,
+    /// A volume or port that works, but whose provider cannot prove that a node has lost access to it: why not.
+    Unprovable(String),
     /// Nobody knows: no answer, one that is not understood, or a provider that is not set up.
     CannotTell(String),
 }
@@ -86,6 +88,9 @@ impl fmt::Display for Finding {
             Finding::Fine => write!(f, "fine"),
             Finding::Unclaimed => write!(f, "it is free, and not yet claimed for us"),
             Finding::Absent(words) | Finding::Faulty(words) => write!(f, "{words}"),
+            Finding::Unprovable(why) => {
+                write!(f, "isolation cannot be proven, so a failover needs power seen off: {why}")
+            }
             Finding::CannotTell(words) => write!(f, "cannot tell: {words}"),
         }
     }

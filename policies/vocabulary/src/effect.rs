@@ -148,16 +148,17 @@ impl Action {
         }
     }
 
-    /// True if this reading shows that the wished-for state is there (R2: two readings of off, nothing else).
+    /// True if this reading completes the action (R2: two readings of off, nothing else).
     pub fn is_shown_by(&self, seen: &Seen) -> bool {
         match self {
             Action::ShutDown { .. } | Action::PowerOff { .. } => matches!(seen, Seen::OffTwice { .. }),
             Action::Diagnose { .. } => matches!(seen, Seen::Diagnosed(_)),
             Action::PowerOn { .. } => *seen == Seen::On,
             Action::Interrupt { .. } => *seen == Seen::Accepted,
-            Action::Revoke { .. }
-            | Action::ClosePort { .. }
-            | Action::Snapshot { .. }
+            Action::Revoke { .. } | Action::ClosePort { .. } => {
+                matches!(seen, Seen::ReadBack(_) | Seen::Asked(_))
+            }
+            Action::Snapshot { .. }
             | Action::Attach { .. }
             | Action::OpenPort { .. }
             | Action::AttachVif { .. }
@@ -260,6 +261,9 @@ pub enum Seen {
     Diagnosed(Arc<[String]>),
     /// The wished-for state was read back from the provider, in the provider's words.
     ReadBack(String),
+    /// The provider accepted an isolation and reads as wished, but would read the same if the node still had access: the
+    /// reading, and why it proves nothing. The step is over; the fence then needs power seen off (R3).
+    Asked(String),
 }
 
 /// Why the executor, a driver or a provider did not do it. It certainly did not happen.

@@ -1,7 +1,7 @@
 //! Strangers, impostors and garbage at the door. Nothing that they send may harm the member.
 
 use crate::common::{self, Authority, Cluster, note, until};
-use policies::Millis;
+use policies::{Command, LeaderEpoch, Level, LogIndex, MemberId, Millis, Outcome, Proposal, Seen, Step};
 use raft_store::{ProposeError, Timing};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -232,4 +232,25 @@ async fn a_late_request_to_campaign_does_not_break_the_promise_to_the_leader() {
     }
     assert_eq!(promised, 1, "the right term is among them");
     assert_eq!(cluster.leader().await.id, leader.id);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_level_keeps_new_entries_from_old_members_and_old_members_from_new_entries() {
+    let cluster = Cluster::new(1).await;
+    let store = &cluster.leader().await.store;
+    let lead = |step| Proposal { command: Command::Lead { leader: LeaderEpoch(0), step }, ..note("") };
+    let asked =
+        || lead(Step::Resolve { token: LogIndex(1), outcome: Outcome::Done(Seen::Asked(String::new())) });
+    let client = cluster.authority.tls("member-9").client;
+    let mut stream = connect(cluster.node(1).config.listen, &client).await.unwrap();
+    assert_eq!(send(&mut stream, HELLO, &hello()).await.unwrap().0, WELCOME);
+    assert_eq!(store.supports(MemberId(9)), Some(Level::FIRST));
+    assert!(matches!(store.propose(asked()).await, Err(ProposeError::AboveLevel { .. })));
+
+    store.propose(lead(Step::Raise { level: Level::PROOFS })).await.unwrap().1.unwrap();
+    assert!(store.propose(asked()).await.is_ok());
+    let why = refused(&cluster, "member-9", &hello()).await;
+    assert!(why.contains("upgrade ha-supervisord on m9"), "{why}");
+    let mut stream = connect(cluster.node(1).config.listen, &client).await.unwrap();
+    assert_eq!(send(&mut stream, HELLO, &with(hello(), "level", json!(99))).await.unwrap().0, WELCOME);
 }

@@ -75,6 +75,9 @@ pub struct MemberLine {
     pub doubt: Option<String>,
     /// How many entries of the log it lacks; only the leader knows.
     pub behind: Option<u64>,
+    /// The highest cluster level that it and the answering member support; absent if they have not spoken.
+    #[serde(default)]
+    pub supports_level: Option<u32>,
 }
 
 impl MemberLine {
@@ -131,6 +134,9 @@ impl CoverageTold {
 pub struct Status {
     /// The cluster's name.
     pub cluster: String,
+    /// The cluster level; absent if the answering member's release has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub level: Option<u32>,
     /// The answering member's clock, milliseconds since 1970.
     #[schema(value_type = u64)]
     pub now: Wall,

@@ -322,6 +322,7 @@ pub fn outcome_text(outcome: &Outcome) -> String {
         Outcome::Done(Seen::Accepted) => "done, as its BMC says".to_owned(),
         Outcome::Done(Seen::Diagnosed(lines)) => format!("done: {} lines", lines.len()),
         Outcome::Done(Seen::ReadBack(read)) => format!("done: read back {read}"),
+        Outcome::Done(Seen::Asked(words)) => format!("asked, not provable here: {words}"),
         Outcome::Refused(refusal) => format!("refused: {refusal}"),
         Outcome::Unknown(doubt) => format!("unknown: {doubt}"),
     }

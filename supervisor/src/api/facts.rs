@@ -238,6 +238,9 @@ impl Facts<'_> {
     fn node_attention(&self, name: &NodeId, record: &NodeRecord) -> Option<String> {
         let mut what = vec![];
         match (&record.state, &record.verdict) {
+            (NodeState::Quarantined { .. }, _) if record.must_stay_off() => {
+                what.push("quarantined; keep it powered off, its isolation is not proven".to_owned());
+            }
             (NodeState::Quarantined { .. }, _) => what.push("quarantined".to_owned()),
             (_, Verdict::Gray | Verdict::Failed(_)) => what.push(record.verdict.to_string()),
             (
@@ -256,11 +259,15 @@ impl Facts<'_> {
             what.push(format!("its hardware is not as declared: {mismatch}"));
         }
         let waiting = self.node_waiting(name, record);
-        // A quarantined node's wait says the same again.
+        // A quarantined node's reason says the same again, unless it runs.
         if record.maintenance.is_none() && !matches!(record.state, NodeState::Quarantined { .. }) {
             what.extend(waiting);
         } else {
-            what.extend(waiting.into_iter().filter(|waiting| waiting.contains("beats")));
+            let reasons = self.view.nodes.get(name).into_iter().flat_map(|node| &node.waiting);
+            let runs = |why: &&Waiting| {
+                matches!(why, Waiting::QuarantinedButOn { .. } | Waiting::QuarantinedButAlive { .. })
+            };
+            what.extend(reasons.filter(runs).map(Waiting::to_string));
         }
         (!what.is_empty()).then(|| what.join("; "))
     }

@@ -53,6 +53,7 @@ pub(super) fn lines(state: &ApiState) -> Vec<MemberLine> {
                 .map(|reported| reported.report_age.0),
             doubt: reported.and_then(|reported| reported.doubt.as_ref()).map(ToString::to_string),
             behind: behind(member.id),
+            supports_level: state.store.supports(member.id).map(u32::from),
             id: member.id,
             address: member.address,
             api: member.api,

@@ -150,6 +150,14 @@ impl Problem {
                 let error = format!("{error}; nothing was changed");
                 Problem::new(Code::TooLarge, error, "apply fewer objects at once")
             }
+            ProposeError::AboveLevel { behind, .. } if behind.is_empty() => {
+                Problem::new(Code::NotYet, format!("{error}; the level is being raised"), "try again")
+            }
+            ProposeError::AboveLevel { behind, .. } => {
+                let behind: Vec<String> = behind.iter().map(ToString::to_string).collect();
+                let hint = format!("upgrade and start ha-supervisord on {}", behind.join(", "));
+                Problem::new(Code::Rejected, format!("{error}; nothing was changed"), hint)
+            }
             ProposeError::Fatal(_) => Problem::broken(error.to_string()),
         }
     }

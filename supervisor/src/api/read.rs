@@ -103,6 +103,7 @@ pub(super) async fn status(
     let coverage = coverage_if_leader(&state).await?;
     Ok(Json(facts(&state, &caller, |facts| Status {
         cluster: state.config.cluster.name.clone(),
+        level: Some(facts.state.level.into()),
         now: facts.now,
         answered_by: state.config.me(),
         local,

@@ -125,7 +125,7 @@ impl World {
             now: 0,
             queue: BTreeMap::new(),
             queued: 0,
-            truth: ClusterState::default(),
+            truth: ClusterState { level: Level::NEWEST, ..ClusterState::default() },
             leader: None,
             members: BTreeMap::new(),
             machines: BTreeMap::new(),

@@ -30,6 +30,7 @@ pub(super) fn load(world: &mut World, script: &str) -> Result<u64, String> {
                 }
                 ["until", time] => end = Some(SETTLED + millis(time)?),
                 ["check", ..] => check(world, line)?,
+                ["level", level] => world.truth.level = Level::shared_with(parse(level)?),
                 ["disarmed"] => armed = false,
                 ["commit", time] => world.commit_delay = millis(time)?,
                 ["domains", domains @ ..] => {
@@ -52,7 +53,7 @@ pub(super) fn load(world: &mut World, script: &str) -> Result<u64, String> {
 fn begin(world: &mut World, setup: Documents, armed: bool) {
     let voters: Vec<MemberId> = world.members.keys().copied().collect();
     for id in voters.clone() {
-        world.feed(id, Input::Installed(Box::default()));
+        world.feed(id, Input::Installed(Box::new(world.truth.clone())));
         world.feed(id, Input::Voters(voters.clone()));
     }
     operator(world, Command::Describe(Box::new(setup)));
@@ -329,6 +330,10 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
     match words.as_slice() {
         ["check", ..] => check(world, &line),
         ["operator:", verb, rest @ ..] => order(world, verb, rest),
+        ["all", "members", "are", "upgraded"] => {
+            world.up().into_iter().for_each(|id| world.feed(id, Input::Supported(Level::NEWEST)));
+            Ok(())
+        }
         ["log", "loses"] => {
             world.log_loses = true;
             Ok(())
@@ -367,6 +372,9 @@ fn read_ending(text: &str) -> Result<Ending, String> {
     match words.as_slice() {
         ["hangs"] => Ok(Ending { after: None, outcome: None }),
         ["takes", time] => Ok(Ending { after: Some(millis(time)?), outcome: None }),
+        ["unprovable", why @ ..] => {
+            Ok(Ending { after: Some(20), outcome: Some(Outcome::Done(Seen::Asked(why.join(" ")))) })
+        }
         ["stays", reading] => {
             let doubt = Doubt::NotSeen { waited: Millis(4000), last: (*reading).to_owned() };
             Ok(Ending { after: Some(4000), outcome: Some(Outcome::Unknown(doubt)) })
@@ -405,6 +413,7 @@ fn check(world: &mut World, line: &str) -> Result<(), String> {
         "absent" => Finding::Absent(text),
         "faulty" => Finding::Faulty(text),
         "unclaimed" => Finding::Unclaimed,
+        "unprovable" => Finding::Unprovable(text),
         "nothing" => Finding::CannotTell(text),
         other => return Err(format!("no finding {other:?}")),
     };

@@ -31,7 +31,7 @@ pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -
     part("Nodes that would be treated otherwise now", both(fences, |fate| fate_told(fate, screen)));
     part("Instances that would have another spare", both(covers, |cover| cover_told(cover, screen)));
     part("Losses that would be covered otherwise", both(losses, |loss| loss_told(loss, screen)));
-    part("What storage cannot do", unable.iter().map(ToString::to_string).collect());
+    part("What providers cannot do", unable.iter().map(ToString::to_string).collect());
     if protected.is_empty()
         && verdicts.is_empty()
         && fences.is_empty()
@@ -46,7 +46,7 @@ pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -
     text
 }
 
-/// `hactl policy lint`: what policies want of volumes, and their storage cannot do.
+/// `hactl policy lint`: what policies want and providers cannot do.
 pub(crate) fn policy_lint(unable: &[Unable], screen: &Screen) -> String {
     if unable.is_empty() {
         return "Nothing that policies want of volumes is known to be more than their storage can.\n"

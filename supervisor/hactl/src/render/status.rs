@@ -76,6 +76,11 @@ pub(super) fn members(status: &Status, screen: &Screen) -> String {
     if learners > 0 {
         text.push_str(&format!(", {learners} learning"));
     }
+    let newest = status.members.iter().filter_map(|member| member.supports_level).max();
+    for member in status.members.iter().filter(|it| it.supports_level.is_some() && it.supports_level < newest)
+    {
+        text.push_str(&screen.tint(Tone::Careful, &format!(", member {} not upgraded", member.id.0)));
+    }
     let late = |member: &&MemberLine| !member.is_heard_by(status.answered_by);
     for member in status.members.iter().filter(late) {
         let since = match member.report_age_ms {

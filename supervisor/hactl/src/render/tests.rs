@@ -29,6 +29,7 @@ pub(crate) fn members() -> Vec<MemberLine> {
         voter: id != 4,
         leader: id == 1,
         domain: (id < 4).then(|| "room-a".into()),
+        supports_level: Some(if id == 3 { 1 } else { 2 }),
         report_age_ms: age,
         behind: (id > 1).then_some(if id == 4 { 1200 } else { 0 }),
         doubt: (id == 3).then(|| "3 of 3 nodes are silent for it; it doubts itself".into()),
@@ -40,6 +41,7 @@ pub(crate) fn status_of(story: &Story) -> Status {
     let facts = story.facts();
     Status {
         cluster: "demo".into(),
+        level: Some(1),
         now: facts.now,
         answered_by: MemberId(1),
         local: false,

@@ -1,0 +1,89 @@
+//! What needs which cluster level.
+//!
+//! Why it exists: members of two releases apply one log, and must reach the same state. So nothing enters the log that one of
+//! them could not read, and a rule of `apply` changes only behind `state.level` (`docs/upgrades.md`).
+//! What it never does: lower the level.
+
+use crate::command::{Command, Documents, Step};
+use crate::state::ClusterState;
+use vocabulary::{Doubt, Level, LogIndex, Millis, Outcome, Seen};
+
+impl Command {
+    /// The lowest level at which this may be proposed.
+    pub fn needs(&self) -> Level {
+        match self {
+            Command::Describe(documents) => documents.needs(),
+            Command::Forced { order, .. } => order.needs(),
+            Command::Lead { step, .. } => step.needs(),
+            Command::Note { .. }
+            | Command::SetPolicy { .. }
+            | Command::DeletePolicy { .. }
+            | Command::Delete { .. }
+            | Command::Arm { .. }
+            | Command::Disarm { .. }
+            | Command::Cordon { .. }
+            | Command::Maintain { .. }
+            | Command::Evacuate { .. }
+            | Command::Drain { .. }
+            | Command::Fence { .. }
+            | Command::ConfirmOff { .. }
+            | Command::Cancel { .. }
+            | Command::Approve { .. }
+            | Command::Release { .. }
+            | Command::ByHand { .. }
+            | Command::Backup { .. }
+            | Command::TookOver { .. } => Level::FIRST,
+        }
+    }
+}
+
+impl Step {
+    fn needs(&self) -> Level {
+        match self {
+            Step::Resolve { outcome: Outcome::Done(Seen::Asked(_)), .. } => Level::PROOFS,
+            Step::Raise { .. }
+            | Step::Judge { .. }
+            | Step::Withhold { .. }
+            | Step::Begin(_)
+            | Step::Replace { .. }
+            | Step::Intend { .. }
+            | Step::Keep { .. }
+            | Step::Resolve { .. }
+            | Step::Place { .. }
+            | Step::Finish { .. }
+            | Step::Stick { .. }
+            | Step::Lapse { .. }
+            | Step::CutAgain { .. }
+            | Step::Claim { .. }
+            | Step::Clean { .. }
+            | Step::Cleaned { .. }
+            | Step::Discover { .. } => Level::FIRST,
+        }
+    }
+}
+
+impl Documents {
+    /// The lowest level that has every key and value of these documents.
+    fn needs(&self) -> Level {
+        Level::FIRST
+    }
+}
+
+impl ClusterState {
+    /// The outcome in a form that every member reads. Level 1 has no word for an isolation that proves nothing, and would
+    /// accept it without power. So there it counts as done only once power is off; until then it is tried again.
+    pub(crate) fn recordable(&self, token: LogIndex, outcome: Outcome) -> Outcome {
+        let (Outcome::Done(Seen::Asked(words)), Level::FIRST) = (&outcome, self.level) else {
+            return outcome;
+        };
+        let is_off = self.intent(token).is_some_and(|(plan, _)| {
+            let from = self.nodes.get(&plan.decision.from);
+            plan.powered_off().is_some() || from.is_some_and(|from| from.confirmed_off.is_some())
+        });
+        let words = format!("{words} (not provable here: power must be off)");
+        match is_off {
+            true => Outcome::Done(Seen::ReadBack(words)),
+            false => Outcome::Unknown(Doubt::NotSeen { waited: Millis(0), last: words }),
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! The cluster level: which rules the log is applied by (`docs/upgrades.md`).
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A set of rules for `apply`, and of things that may stand in the log. A level that this program does not know does not
+/// parse, so neither does a log or snapshot that has reached it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "u32", into = "u32")]
+pub struct Level(u32);
+
+impl Level {
+    /// Where every log begins, and all that a program supports that names no level.
+    pub const FIRST: Level = Level(1);
+    /// Isolation may be recorded as not provable; fencing devices are checked more strictly.
+    pub const PROOFS: Level = Level(2);
+    /// The highest that this program supports.
+    pub const NEWEST: Level = Level::PROOFS;
+
+    /// The highest level that both this program and a peer that announced `theirs` support.
+    pub fn shared_with(theirs: u32) -> Level {
+        Level(theirs).clamp(Level::FIRST, Level::NEWEST)
+    }
+
+    pub fn is_first(&self) -> bool {
+        *self == Level::FIRST
+    }
+}
+
+impl Default for Level {
+    fn default() -> Self {
+        Level::FIRST
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cluster level {0} is not supported by this program (1 to {newest}); upgrade it", newest = Level::NEWEST)]
+pub struct UnknownLevel(u32);
+
+impl TryFrom<u32> for Level {
+    type Error = UnknownLevel;
+    fn try_from(number: u32) -> Result<Level, UnknownLevel> {
+        let known = (Level::FIRST..=Level::NEWEST).contains(&Level(number));
+        known.then_some(Level(number)).ok_or(UnknownLevel(number))
+    }
+}
+
+impl From<Level> for u32 {
+    fn from(level: Level) -> u32 {
+        level.0
+    }
+}
+
+impl fmt::Display for Level {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_later_level_is_accepted_of_a_peer_and_refused_in_a_log() {
+        let later = Level::NEWEST.0 + 1;
+        assert_eq!(Level::shared_with(later), Level::NEWEST);
+        assert_eq!(Level::shared_with(0), Level::FIRST);
+        assert_eq!(Level::try_from(later), Err(UnknownLevel(later)));
+    }
+}
