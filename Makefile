@@ -90,8 +90,8 @@ programs:
 	@.ci/timed $@ $(CARGO) build $(ALL) --bins
 
 unit:
-	@.ci/timed "$@, building" $(CARGO) test $(ALL) --lib --bins --tests --no-run
-	@.ci/timed $@ $(CARGO) test $(ALL) --lib --bins --tests -- --skip real::
+	@.ci/timed "$@, building" $(CARGO) test $(ALL) --tests --no-run
+	@.ci/timed $@ $(CARGO) test $(ALL) --tests -- --skip real::
 
 real: ## Tests with real programs and devices: QEMU, ipmi_sim, tgt, Open vSwitch, our own daemons
 	@.ci/timed $@ $(CARGO) test $(ALL) --test all -- real::
