@@ -15,7 +15,7 @@ pub mod http_url;
 pub mod identity;
 pub mod image;
 pub mod inventory;
-pub mod level;
+mod level;
 pub mod mac;
 pub mod network;
 pub mod observation;

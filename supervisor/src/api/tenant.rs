@@ -244,6 +244,8 @@ fn without_others(reason: Waiting) -> Waiting {
         | Waiting::Approval { .. }
         | Waiting::NotReady { .. }
         | Waiting::IsolationMissing { .. }
+        | Waiting::IsolationUnproven { .. }
+        | Waiting::OldNodeOn { .. }
         | Waiting::PowerProofMissing { .. }
         | Waiting::NothingToIsolate { .. }
         | Waiting::InFlight { .. }
