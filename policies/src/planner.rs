@@ -245,8 +245,8 @@ impl<'a> Desk<'a> {
                 Some((action, limit)) => self.take(plan, policy, &action, limit, wishes),
                 None => self.fence(plan, policy, wishes),
             },
-            Phase::Moving | Phase::Starting if self.may_write_again(&plan.decision.from) => {
-                wishes.wait(Subject::Plan(plan.id), Waiting::OldNodeOn { node: plan.decision.from.clone() });
+            Phase::Moving | Phase::Starting if let Some(node) = self.second_writer(plan) => {
+                wishes.wait(Subject::Plan(plan.id), Waiting::OldNodeOn { node });
             }
             Phase::Moving => self.hand_over(plan, policy, wishes),
             Phase::Starting => self.start(plan, policy, wishes),

@@ -177,7 +177,7 @@ pub enum Waiting {
     Unclean { why: String },
     /// The node is quarantined, and yet its power is on: somebody switched it on, or its BMC answers again.
     QuarantinedButOn { node: NodeId },
-    /// The old node came on again and may still reach its volumes or networks; the failover pauses until it is off.
+    /// The old node may be running, and may still reach its volumes or networks; the failover pauses until it is off.
     OldNodeOn { node: NodeId },
     /// The node is quarantined, and yet something beats under its name.
     QuarantinedButAlive { node: NodeId },
@@ -350,7 +350,7 @@ impl fmt::Display for Waiting {
             Waiting::OldNodeOn { node } => {
                 write!(
                     f,
-                    "paused: {node} came on again and its isolation is not proven; if it cannot be powered off from here, unplug it and run `hactl node maintenance on {node}`"
+                    "paused: {node} may be running and its isolation is not proven; if it cannot be powered off from here, unplug it and run `hactl node maintenance on {node}`"
                 )
             }
             Waiting::QuarantinedButAlive { node } => {

@@ -57,13 +57,20 @@ impl Desk<'_> {
         }
     }
 
-    /// True if only power keeps this fenced node from its volumes and networks, and it may be on. Here a reading of any age
-    /// counts: it only makes a failover wait for the next one.
-    pub(super) fn may_write_again(&self, node: &NodeId) -> bool {
-        let Some(record) = self.state.nodes.get(node) else { return false };
-        let NodeState::Quarantined { proof, .. } = &record.state else { return false };
-        let read_on = || self.memory.presence(node, self.now).power == LastPower::Read(Power::On);
-        proof.holds_only_while_off() && (read_on() || self.is_on_again(record, proof))
+    /// A former node of the plan's instance that only power keeps from its volumes and networks, and that may be on. Here any
+    /// sign counts, however old or soon after the fence: it only makes the failover wait. So a BMC that lies starts no second writer
+    /// while the node is heard.
+    pub(super) fn second_writer(&self, plan: &Plan) -> Option<NodeId> {
+        let earlier = self.state.plans.values().filter(|it| it.decision.instance == plan.decision.instance);
+        let unisolated = earlier.filter(|it| it.proof.as_ref().is_some_and(FenceProof::holds_only_while_off));
+        let may_run = |record: &&NodeRecord| {
+            let node = &record.node.name;
+            let read_on = self.memory.presence(node, self.now).power == LastPower::Read(Power::On);
+            record.must_stay_off()
+                && (read_on || self.sights.heard_in(node).is_some() || is_being_cut(record))
+        };
+        let record = unisolated.filter_map(|it| self.state.nodes.get(&it.decision.from)).find(may_run)?;
+        Some(record.node.name.clone())
     }
 
     /// A fence is for good: what is on again, by whomever, is switched off again. Disarming does not stop that where the node

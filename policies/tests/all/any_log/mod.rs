@@ -122,7 +122,8 @@ impl Want {
 /// Applies what is wanted to two copies of a state that begins with a described and armed cluster; all must hold after
 /// each entry.
 pub fn check(wants: impl IntoIterator<Item = Want>) -> Result<ClusterState, String> {
-    let (mut state, mut copy) = (ClusterState::default(), ClusterState::default());
+    let mut state = ClusterState { level: Level::NEWEST, ..ClusterState::default() };
+    let mut copy = state.clone();
     for (at, command) in setup().into_iter().enumerate() {
         let result = apply_to_both(&mut state, &mut copy, at as u64 + 1, command)?;
         holds!(result.is_ok(), "the setup was refused: {result:?}");
@@ -265,6 +266,9 @@ fn outcome(number: u8, action: &Action) -> Outcome {
         }
         (0..=4, Action::PowerOn { .. }) | (5, _) => Outcome::Done(Seen::On),
         (0..=4, Action::Interrupt { .. }) => Outcome::Done(Seen::Accepted),
+        (4, Action::Revoke { .. } | Action::ClosePort { .. }) => {
+            Outcome::Done(Seen::Asked("as wished".to_owned()))
+        }
         (0..=4, _) => Outcome::Done(Seen::ReadBack("as wished".to_owned())),
         (6, _) => Outcome::Refused(Refusal::LeaseEnded),
         (_, _) => Outcome::Unknown(Doubt::NoAnswer { waited: Millis(1) }),
@@ -560,6 +564,10 @@ fn proof_comes_first(state: &ClusterState) -> Result<(), String> {
         };
         let done = plan.intents.iter().filter(shown).map(|i| i.token).collect::<BTreeSet<_>>();
         holds!(rests.is_subset(&done), "the proof of {} rests on what was not done", plan.id);
+        if let Some(proof) = plan.proof.as_ref().filter(|proof| proof.holds_only_while_off()) {
+            let alone = matches!(proof.accepted(), Accepted::IsolationAlone { .. });
+            holds!(!alone, "{} took an unprovable isolation without power", plan.id);
+        }
         let first = plan.intents.iter().find(gives).map(|intent| intent.token);
         let last = rests.last().copied();
         holds!(first.is_none() || last < first, "{} gave before it had proved", plan.id);
@@ -582,7 +590,7 @@ fn hands_keep_off(before: &ClusterState, state: &ClusterState) -> Result<(), Str
         let fits = matches!(action, Action::PowerOn { .. }) && may_run && !in_service
             || matches!(action, Action::PowerOff { .. }) && !in_service
             || matches!(action, Action::Interrupt { .. }) && may_run;
-        holds!(fits && before.plan_of_node(name).is_none(), "{action} by hand");
+        holds!(fits && (before.plan_of_node(name).is_none() || record.must_stay_off()), "{action} by hand");
     }
     Ok(())
 }
