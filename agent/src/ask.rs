@@ -13,7 +13,7 @@ Usage:
                                            into it (kexec) when the cluster says so; needs boot_services in FILE
   ha-agent gasp --panic --config FILE      say once that the kernel panicked (for a crash kernel's hook)
   ha-agent gasp --shutdown --config FILE   say once that the system is shutting down
-  ha-agent check --config FILE             read and check the configuration, send nothing
+  ha-agent check --config FILE             check the configuration and its watchdog devices, send nothing
   ha-agent inventory                       print this node's hardware as a [node.capabilities] table
   ha-agent --help | --version
 ";

@@ -151,7 +151,9 @@ impl Config {
     /// # Errors
     /// [`ConfigError`], which names the file, the line and the key where it can.
     pub fn read(file: &Path) -> Result<Self, ConfigError> {
-        Config::parse(file, &read_bounded(file, "configuration")?, read_bounded)
+        Config::parse(file, &read_bounded(file, "configuration")?, |named, what| {
+            read_bounded(credential(named).as_deref().unwrap_or(named), what)
+        })
     }
 
     /// Checks the text of a configuration file; `read` reads the other files that it asks for.
@@ -211,6 +213,13 @@ impl Config {
             watchdog,
         })
     }
+}
+
+/// systemd's copy of the key (`LoadCredential` in the unit), whose original only root may read. So one configuration serves
+/// both the unit and root's `check` and `gasp`.
+fn credential(file: &Path) -> Option<PathBuf> {
+    let copy = PathBuf::from(std::env::var_os("CREDENTIALS_DIRECTORY")?).join("key");
+    (file == Path::new("/etc/ha-agent/key") && copy.exists()).then_some(copy)
 }
 
 fn read_bounded(file: &Path, what: &'static str) -> Result<Zeroizing<String>, ConfigError> {

@@ -36,6 +36,8 @@ const GB: u64 = 1_000_000_000;
 const GIB: u64 = 1 << 30;
 /// Displays of BMCs, which every server has: ASPEED, Matrox. They are no GPUs that anybody would ask for.
 const BMC_DISPLAYS: [u16; 2] = [0x1a03, 0x102b];
+/// Huawei's (Linux's hibmc driver), by vendor and device: the vendor makes accelerators, too.
+const IBMC_DISPLAY: (u16, u16) = (0x19e5, 0x1711);
 /// `ARPHRD_ETHER` (include/uapi/linux/if_arp.h).
 const ETHERNET: &str = "1";
 
@@ -281,6 +283,7 @@ fn gpus(root: &Path) -> Vec<Gpus> {
             && !path.join("physfn").exists()
             && let (Some(vendor), Some(device)) = (id("vendor"), id("device"))
             && !BMC_DISPLAYS.contains(&vendor)
+            && (vendor, device) != IBMC_DISPLAY
         {
             *found.entry(PciId { vendor, device: Some(device) }).or_insert(0) += 1;
         }

@@ -3,6 +3,8 @@
 //! Why it exists: a server's firmware takes minutes, its kernel seconds. What it never does: choose a kernel, or start one
 //! before it is told to.
 
+mod unpack;
+
 use nix::libc;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::sys::reboot::{RebootMode, reboot};
@@ -28,6 +30,8 @@ pub fn file_in_memory(name: &str) -> io::Result<File> {
 /// # Errors
 /// The running kernel refused: the image is none, is not signed where that is wanted, or there is no memory.
 pub fn load(kernel: &File, initrd: Option<&File>, args: &str) -> io::Result<()> {
+    let unpacked = unpack::unpack(kernel, unpack::KERNEL_MAX)?;
+    let kernel = unpacked.as_ref().unwrap_or(kernel);
     let args = CString::new(args).map_err(io::Error::other)?;
     let (initrd, flags) = match initrd {
         Some(initrd) => (initrd.as_raw_fd(), 0),

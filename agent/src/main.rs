@@ -10,7 +10,7 @@ use ha_agent::config::{Config, EpochSource};
 use ha_agent::hardware::Hardware;
 use ha_agent::kexec;
 use ha_agent::standby::{self, News, Standby};
-use ha_agent::watchdog::Watchdog;
+use ha_agent::watchdog::{self, Watchdog};
 use ha_agent::wire::NodeTag;
 use nix::sys::signal::{SigSet, Signal};
 use std::env::consts::ARCH;
@@ -70,10 +70,10 @@ fn check(file: &Path) -> Result<(), Box<dyn Error>> {
         config.interval,
         config.paths.len(),
     ))?;
-    match config.watchdog {
-        Some(watchdog) => print(&format!("{watchdog}\n")),
-        None => Ok(()),
-    }
+    let Some(config) = config.watchdog else { return Ok(()) };
+    let caveats = watchdog::check(&config)?;
+    print(&format!("{config}\n"))?;
+    caveats.iter().try_for_each(|caveat| print(&format!("{caveat}\n")))
 }
 
 /// What ends the even beat.

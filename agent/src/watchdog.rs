@@ -14,6 +14,7 @@
 
 mod bmc;
 mod kernel;
+mod support;
 
 use crate::config::WatchdogConfig;
 use crate::watched::Watched;
@@ -23,10 +24,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
 use std::mem::{Discriminant, discriminant};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use support::Caveat;
 use vocabulary::{MemberId, Millis, Mono};
 
 /// A watchdog is fed at least so often within its timeout: a device that is busy once is no harm.
@@ -110,6 +112,18 @@ pub fn bound(heard_within: Millis, timeout: Millis) -> Millis {
     Millis(heard_within.0.saturating_add(timeout.0.saturating_mul(2)))
 }
 
+/// Inspects the configured devices without starting them; what limits their promise, a line each.
+///
+/// # Errors
+/// One is missing, is not a watchdog, or would never reset the machine.
+pub fn check(config: &WatchdogConfig) -> Result<Vec<String>, String> {
+    let line = |device: Device| match device.inspect() {
+        Ok(caveat) => caveat.map(|caveat| Ok(format!("{device}: {caveat}"))),
+        Err(error) => Some(Err(format!("{device}: {error}"))),
+    };
+    Device::all(config).filter_map(line).collect()
+}
+
 /// What is known of the members' answers, for all threads.
 #[derive(Debug)]
 struct Guard {
@@ -140,6 +154,17 @@ enum Device {
 }
 
 impl Device {
+    fn all(config: &WatchdogConfig) -> impl Iterator<Item = Device> + use<> {
+        config.device.clone().map(Device::Kernel).into_iter().chain(config.bmc.clone().map(Device::Bmc))
+    }
+
+    fn inspect(&self) -> io::Result<Caveat> {
+        match self {
+            Device::Kernel(file) => support::inspect(Path::new("/sys"), support::number(file)?),
+            Device::Bmc(file) => support::number(file).map(|_| None),
+        }
+    }
+
     fn arm(&self, timeout: Millis) -> io::Result<Armed> {
         match self {
             Device::Kernel(file) => Kernel::arm(file, timeout).map(Armed::Kernel),
@@ -157,13 +182,20 @@ impl fmt::Display for Device {
     }
 }
 
-/// One that counts down. If it is dropped, it goes on counting down.
+/// One that counts down. If it is dropped, it goes on counting down, unless its caveat says otherwise.
 enum Armed {
     Kernel(Kernel),
     Bmc(Bmc),
 }
 
 impl Armed {
+    fn caveat(&self) -> Caveat {
+        match self {
+            Armed::Kernel(kernel) => kernel.caveat,
+            Armed::Bmc(_) => None,
+        }
+    }
+
     fn timeout(&self) -> Millis {
         match self {
             Armed::Kernel(kernel) => kernel.timeout(),
@@ -241,9 +273,7 @@ impl Watchdog {
     /// # Errors
     /// A thread cannot be started.
     pub fn start<S: Fn(String) + Clone + Send + 'static>(&mut self, say: &S) -> io::Result<()> {
-        let kernel = self.config.device.clone().map(Device::Kernel);
-        let bmc = self.config.bmc.clone().map(Device::Bmc);
-        for device in kernel.into_iter().chain(bmc) {
+        for device in Device::all(&self.config) {
             let (end, ends) = channel();
             let (ending, ended) = channel();
             let (guard, timeout, say) = (self.guard.clone(), self.config.timeout, say.clone());
@@ -290,12 +320,19 @@ fn keep(
     end: &Receiver<()>,
     say: &impl Fn(String),
 ) -> Option<String> {
+    // Said at once: arming waits for a majority, which may take long.
+    if let Err(error) = device.inspect() {
+        say(format!("{device}: {error}"));
+    }
     let mut armed = None;
     let mut said = None;
     loop {
         let course = step(device, timeout, guard, &mut armed);
         if said.replace(course.kind()) != Some(course.kind()) {
             say(told(device, &guard.rules, &course));
+            if let Some(caveat) = armed.as_ref().and_then(Armed::caveat) {
+                say(format!("{device}: {caveat}"));
+            }
         }
         let pause = |armed: &Armed| FEED_EVERY_MAX.min(Duration::from_millis(armed.timeout().0) / FEEDS);
         match end.recv_timeout(armed.as_ref().map_or(LOOK_EVERY, pause)) {

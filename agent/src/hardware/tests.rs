@@ -154,6 +154,7 @@ fn cards(tree: &Tree) {
     }
     tree.file("sys/devices/pci0000:80/0000:81:00.0/sriov_totalvfs", "8\n");
     tree.pci("0000:02:00.0", "0x030000\n", "0x1a03\n", "0x2000\n");
+    tree.pci("0000:03:00.0", "0x030000\n", "0x19e5\n", "0x1711\n");
     for slot in ["0000:17:00.0", "0000:18:00.0"] {
         tree.pci(slot, "0x030200\n", "0x10de\n", "0x2330\n");
     }

@@ -1,7 +1,8 @@
 //! A watchdog device of the Linux kernel, through its character device (Documentation/watchdog/watchdog-api.rst).
 //!
-//! What it never does: let go of the device, unless it is told to. Closed without the magic character, it goes on counting.
+//! What it never does: let go of the device, unless it is told to.
 
+use super::support::{self, Caveat};
 use nix::libc::c_int;
 use std::fs::File;
 use std::io::{self, Write};
@@ -19,6 +20,7 @@ const FOOD: &[u8] = b"\0";
 pub(super) struct Kernel {
     file: File,
     timeout: Millis,
+    pub(super) caveat: Caveat,
 }
 
 impl Kernel {
@@ -29,11 +31,12 @@ impl Kernel {
             return Err(io::Error::other("it is no device"));
         }
         let file = File::options().write(true).open(path)?;
-        match set(&file, wanted) {
-            Ok(timeout) => Ok(Kernel { file, timeout }),
+        let caveat = options(&file).and_then(support::judge);
+        match caveat.and_then(|caveat| Ok((caveat, set(&file, wanted)?))) {
+            Ok((caveat, timeout)) => Ok(Kernel { file, timeout, caveat }),
             Err(error) => {
                 // Whether it is a watchdog or not, it must not be one that counts and that nobody feeds.
-                Kernel { file, timeout: wanted }.disarm()?;
+                Kernel { file, timeout: wanted, caveat: None }.disarm()?;
                 Err(error)
             }
         }
@@ -60,8 +63,21 @@ mod ioctl {
     )]
     use nix::libc::c_int;
 
+    // struct watchdog_info: options, firmware version, and 32 bytes of name.
+    nix::ioctl_read!(get_support, b'W', 0, [u32; 10]);
     nix::ioctl_readwrite!(set_timeout, b'W', 6, c_int);
     nix::ioctl_read!(get_timeout, b'W', 7, c_int);
+}
+
+/// The driver's `WDIOF_*` flags.
+fn options(file: &File) -> io::Result<u32> {
+    let mut info = [0; 10];
+    #[expect(unsafe_code, reason = "nix has no safe form of this call")]
+    // SAFETY: the descriptor is open, and the kernel writes the 40 bytes of `info`, which outlives the call.
+    let asked = unsafe { ioctl::get_support(file.as_raw_fd(), &raw mut info) };
+    asked?;
+    let [options, ..] = info;
+    Ok(options)
 }
 
 /// Sets the timeout, if the device can, and reads back what it took; that counts.
@@ -89,7 +105,7 @@ mod tests {
     #[test]
     fn it_is_fed_with_anything_and_let_go_with_a_v() {
         let mut written = tempfile::NamedTempFile::new().unwrap();
-        let armed = |file: File| Kernel { file, timeout: Millis::secs(10) };
+        let armed = |file: File| Kernel { file, timeout: Millis::secs(10), caveat: None };
         let mut kernel = armed(written.reopen().unwrap());
         kernel.feed().unwrap();
         kernel.feed().unwrap();

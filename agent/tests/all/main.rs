@@ -8,5 +8,6 @@
 )]
 
 mod real {
+    mod manual;
     mod process;
 }

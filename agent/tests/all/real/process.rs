@@ -238,6 +238,7 @@ fn a_watchdog_is_armed_once_a_majority_has_answered() {
     rig.start(&file);
     let mut said =
         BufReader::new(rig.agent.as_mut().unwrap().stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(said.any(|line| line.contains("load its driver")), "said before any member answers");
     let waits = "not armed yet: 0 members have answered in the last 10s, 2 have to";
     assert!(said.any(|line| line.contains(waits)));
     let began = Instant::now();

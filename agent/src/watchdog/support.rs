@@ -1,0 +1,89 @@
+//! What a watchdog device can do, from its driver's flags (Linux, include/uapi/linux/watchdog.h).
+//!
+//! Why it exists: `/dev/watchdog` is whichever driver registered first, and some never reset the machine.
+//! What it never does: open a device. Opening a watchdog starts it.
+
+use nix::sys::stat::{major, minor};
+use std::io;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::Path;
+
+const WDIOF_MAGICCLOSE: u32 = 0x0100;
+const WDIOF_ALARMONLY: u32 = 0x0400;
+/// Device number of `/dev/watchdog`, an alias of `watchdog0`.
+const FIRST_WATCHDOG: (u64, u64) = (10, 130);
+
+/// What limits the promise of a watchdog, for the operator.
+pub(super) type Caveat = Option<&'static str>;
+
+/// Refuses a driver that resets nothing, such as Intel AMT's (drivers/watchdog/mei_wdt.c).
+pub(super) fn judge(options: u32) -> io::Result<Caveat> {
+    if options & WDIOF_ALARMONLY != 0 {
+        return Err(io::Error::other(
+            "it only raises an alarm and never resets the machine; set watchdog.device to another /dev/watchdogN",
+        ));
+    }
+    // Still worth arming: it acts when the node is cut off or hangs.
+    let stops = "its driver does not report Magic Close, so it may stop if the agent is killed; \
+                 load the driver with nowayout=1 or use another device";
+    Ok((options & WDIOF_MAGICCLOSE == 0).then_some(stops))
+}
+
+/// Major and minor number of a character device.
+pub(super) fn number(device: &Path) -> io::Result<(u64, u64)> {
+    let metadata = device
+        .metadata()
+        .map_err(|error| io::Error::other(format!("{error}; load its driver or correct [watchdog]")))?;
+    match metadata.file_type().is_char_device() {
+        true => Ok((major(metadata.rdev()), minor(metadata.rdev()))),
+        false => Err(io::Error::other("not a character device; correct [watchdog]")),
+    }
+}
+
+/// Judges a device by sysfs (Documentation/ABI/testing/sysfs-class-watchdog).
+pub(super) fn inspect(sys: &Path, number: (u64, u64)) -> io::Result<Caveat> {
+    let folder = match number {
+        FIRST_WATCHDOG => sys.join("class/watchdog/watchdog0"),
+        (major, minor) => sys.join(format!("dev/char/{major}:{minor}")),
+    };
+    if folder.join("subsystem").read_link().is_ok_and(|class| !class.ends_with("watchdog")) {
+        return Err(io::Error::other("not a watchdog; correct watchdog.device"));
+    }
+    let options = std::fs::read_to_string(folder.join("options")).ok();
+    match options.and_then(|text| u32::from_str_radix(text.trim().trim_start_matches("0x"), 16).ok()) {
+        Some(options) => judge(options),
+        None => {
+            Ok(Some("sysfs does not show what it can do; the agent checks and logs that when it arms it"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+
+    #[test]
+    fn a_driver_is_judged_by_its_flags() {
+        let sys = tempfile::tempdir().unwrap();
+        let folder = sys.path().join("class/watchdog/watchdog0");
+        fs::create_dir_all(&folder).unwrap();
+        assert!(inspect(sys.path(), FIRST_WATCHDOG).unwrap().unwrap().contains("does not show"));
+        let with = |options: &str| {
+            fs::write(folder.join("options"), options).unwrap();
+            inspect(sys.path(), FIRST_WATCHDOG)
+        };
+        assert_eq!(with("0x8180\n").unwrap(), None);
+        assert!(with("0x8080\n").unwrap().unwrap().contains("Magic Close"));
+        assert!(with("0x8480\n").unwrap_err().to_string().contains("never resets"), "mei_wdt");
+    }
+
+    #[test]
+    fn another_kind_of_device_is_refused() {
+        let sys = tempfile::tempdir().unwrap();
+        let folder = sys.path().join("dev/char/1:3");
+        fs::create_dir_all(&folder).unwrap();
+        std::os::unix::fs::symlink("../../class/mem", folder.join("subsystem")).unwrap();
+        assert!(inspect(sys.path(), (1, 3)).unwrap_err().to_string().starts_with("not a watchdog"));
+    }
+}

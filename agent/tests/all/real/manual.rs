@@ -1,0 +1,43 @@
+//! The manual's configurations, as written, under `ha-agent check`, which sends nothing and opens no device.
+
+use std::fs;
+use std::process::{Command, Output};
+
+const GUIDE: &str = include_str!("../../../../docs/getting-started.md");
+const WATCHDOG: &str = include_str!("../../../../docs/drivers/watchdog.md");
+const UNIT: &str = include_str!("../../../systemd/ha-agent.service");
+
+fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
+    text.split_once(start).unwrap().1.split_once(end).unwrap().0
+}
+
+/// Checks the file that the guide writes for the unit, plus `more`, with the key where systemd puts it.
+fn check(more: &str) -> Output {
+    let config = between(GUIDE, &format!("# cat {}\n", between(UNIT, "run --config ", "\n")), "db-1#");
+    let (credential, source) = between(UNIT, "\nLoadCredential=", "\n").split_once(':').unwrap();
+    assert!(config.contains(source), "{config}");
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join(credential), "ab".repeat(32)).unwrap();
+    fs::write(folder.path().join("agent.toml"), [config, more].concat()).unwrap();
+    let mut agent = Command::new(env!("CARGO_BIN_EXE_ha-agent"));
+    agent.current_dir(&folder).env("CREDENTIALS_DIRECTORY", folder.path());
+    agent.args(["check", "--config", "agent.toml"]).output().unwrap()
+}
+
+#[test]
+fn the_guides_configuration_fits_the_unit() {
+    let output = check("");
+    assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn a_missing_watchdog_fails_the_check_and_no_bound_is_promised() {
+    let page = between(WATCHDOG, "```toml\n", "```").replace("\"/dev/", "\"missing/");
+    for (section, device) in [(&*page, "watchdog"), ("[watchdog]\nbmc = \"missing/ipmi0\"", "ipmi0")] {
+        let output = check(section);
+        assert_eq!(output.status.code(), Some(1));
+        let error = String::from_utf8(output.stderr).unwrap();
+        assert!(error.contains(&format!("missing/{device}: No such file")), "{error}");
+        assert!(!String::from_utf8(output.stdout).unwrap().contains("acts within"));
+    }
+}
