@@ -9,12 +9,17 @@ use vocabulary::{BootRole, Booting, HttpUrl, Image};
 const PAUSE: u32 = 2;
 /// Seconds between two questions of a node that has nothing to do.
 const WAIT: u32 = 5;
+/// How long a member may take to send its script; the leader needs milliseconds. Without it iPXE tries a dead member for 16 s
+/// (src/net/retry.c). What the script then fetches has no such limit.
+const ANSWER_MAX_MS: u32 = 2000;
 
 /// The script that a node is given first, the same for all: it asks each member in turn, for the leader alone answers.
 pub fn start(members: &[HttpUrl]) -> String {
     let ask = |member: &HttpUrl| {
         let host = member.authority();
-        format!("chain --autofree http://{host}/boot/mac/${{netX/mac}}/ipxe && goto answered ||")
+        format!(
+            "chain --autofree --timeout {ANSWER_MAX_MS} http://{host}/boot/mac/${{netX/mac}}/ipxe && goto answered ||"
+        )
     };
     let mut lines = vec!["#!ipxe".to_owned(), ":ask".to_owned()];
     lines.extend(members.iter().map(ask));
@@ -66,8 +71,8 @@ mod tests {
         let members = ["http://10.0.0.1:7480", "http://[fd00::2]:7480"].map(|url| url.parse().unwrap());
         let expected = "#!ipxe
 :ask
-chain --autofree http://10.0.0.1:7480/boot/mac/${netX/mac}/ipxe && goto answered ||
-chain --autofree http://[fd00::2]:7480/boot/mac/${netX/mac}/ipxe && goto answered ||
+chain --autofree --timeout 2000 http://10.0.0.1:7480/boot/mac/${netX/mac}/ipxe && goto answered ||
+chain --autofree --timeout 2000 http://[fd00::2]:7480/boot/mac/${netX/mac}/ipxe && goto answered ||
 echo No member of the cluster has an answer, asking again
 sleep 2
 :answered

@@ -60,7 +60,10 @@ async fn a_node_is_told_what_the_committed_state_says_of_it() {
     assert_eq!((status, script.as_str()), (200, expected));
     let (status, start) = ask(&daemon, "/boot/start/pxe").await;
     assert_eq!(status, 200);
-    assert!(start.contains(&format!("chain --autofree http://{}/boot/mac/", daemon.boot)), "{start}");
+    assert!(
+        start.contains(&format!("chain --autofree --timeout 2000 http://{}/boot/mac/", daemon.boot)),
+        "{start}"
+    );
     assert!(matches!(role(&daemon, "/boot/mac/52:54:00:00:00:01?epoch=1").await, BootRole::Boots(_)));
     for (path, word) in [
         ("/boot/mac/52:54:00:00:00:01?epoch=7", "web is in e1, no longer in e7"),

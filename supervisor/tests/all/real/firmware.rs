@@ -183,7 +183,10 @@ async fn real_firmware_boots_from_a_volume_as_the_nodes_initiator() {
     let sector = boot_sector("it runs from its volume");
     let storage = Storage::start("iqn.2026-11.test:web-root", "iqn.n1", &sector).await;
     let uri = format!("iscsi:10.0.2.2::{}:1:iqn.2026-11.test:{{instance}}-root", storage.port);
-    let urls = format!("\"http://10.0.2.2:{}\"", daemon.boot.port());
+    // The first member hangs: it takes the connection and never answers.
+    let hung = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let ports = [hung.local_addr().unwrap().port(), daemon.boot.port()];
+    let urls = ports.map(|port| format!("\"http://10.0.2.2:{port}\"")).join(", ");
     apply(&daemon, documents(&urls, &format!("[provider.images.own.san]\nuri = \"{uri}\"\n"))).await;
     let mut node = Machine::start("52:54:00:00:00:01", &daemon);
     node.shows("it runs from its volume").await;
