@@ -7,7 +7,7 @@
 use crate::{Provider, ProviderError, Stage, State, Wish, no_answer, waited};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
-use vocabulary::{Doubt, Effect, Outcome, Permit, Seen};
+use vocabulary::{Doubt, Effect, LogIndex, Outcome, Permit, Refusal, Seen};
 
 /// Longest pause between two readings. Longer would be felt in the failover, shorter only burdens a slow device.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -43,7 +43,7 @@ pub async fn carry_out(
         Ok(wish) => wish,
         Err(refusal) => return Outcome::Refused(refusal),
     };
-    match provider.look(&wish, deadline).await {
+    match look(provider, &wish, effect.token, deadline).await {
         Ok(state) if state.stage == Stage::There => return Outcome::Done(Seen::ReadBack(state.reading)),
         // What has failed before is tried again.
         Ok(_) => {}
@@ -53,30 +53,44 @@ pub async fn carry_out(
     let sent = Instant::now();
     let acted = provider.act(&wish, effect.token, permit, deadline).await;
     match acted {
-        Ok(()) => see(provider, &wish, sent, deadline, &Answer::Accepted).await,
+        Ok(()) => see(provider, &wish, effect.token, sent, deadline, &Answer::Accepted).await,
         Err(error @ (ProviderError::Refused { .. } | ProviderError::Unreachable { .. })) => {
             Outcome::Refused(error.into_refusal())
         }
         Err(error @ ProviderError::Configuration(_)) => Outcome::Refused(error.into_refusal()),
         Err(ProviderError::NoAnswer { .. } | ProviderError::Garbled { .. }) => {
-            see(provider, &wish, sent, deadline, &Answer::Missing { since: Instant::now() }).await
+            see(provider, &wish, effect.token, sent, deadline, &Answer::Missing { since: Instant::now() })
+                .await
         }
     }
+}
+
+/// A state counts only once the device has our token: until then an older command could still undo it (R8).
+async fn look(
+    provider: &impl Provider,
+    wish: &Wish,
+    token: LogIndex,
+    deadline: Instant,
+) -> Result<State, ProviderError> {
+    let state = provider.look(wish, deadline).await?;
+    let is_unguarded = state.stage == Stage::There && state.newest.is_some_and(|newest| newest < token);
+    Ok(if is_unguarded { State { stage: Stage::NotYet, ..state } } else { state })
 }
 
 /// Reads until the wished-for state is there, the deadline has passed, or it is seen that nothing more will come of it.
 async fn see(
     provider: &impl Provider,
     wish: &Wish,
+    token: LogIndex,
     sent: Instant,
     deadline: Instant,
     answer: &Answer,
 ) -> Outcome {
     let mut last = None;
     loop {
-        match provider.look(wish, deadline).await {
-            Ok(State { stage: Stage::There, reading }) => return Outcome::Done(Seen::ReadBack(reading)),
-            Ok(State { stage, reading }) => match (stage, answer) {
+        match look(provider, wish, token, deadline).await {
+            Ok(State { stage: Stage::There, reading, .. }) => return Outcome::Done(Seen::ReadBack(reading)),
+            Ok(State { stage, reading, .. }) => match (stage, answer) {
                 (Stage::Unprovable, Answer::Accepted) => return Outcome::Done(Seen::Asked(reading)),
                 // No reading will tell whether the request arrived.
                 (Stage::Unprovable, Answer::Missing { .. }) => return no_answer(sent),
@@ -89,6 +103,9 @@ async fn see(
                 }
                 (Stage::There | Stage::NotYet | Stage::Idle | Stage::Failed, _) => last = Some(reading),
             },
+            Err(ProviderError::Refused { why: why @ Refusal::HeldByOther(_), .. }) => {
+                last = Some(why.to_string())
+            }
             // A reading that failed says nothing; the next one may succeed.
             Err(_) => {}
         }

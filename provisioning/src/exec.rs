@@ -6,7 +6,7 @@
 //! standard input, leaves nothing running behind a deadline, and takes "accepted" for no proof.
 
 use crate::program::{Ended, Run};
-use crate::{ProviderError, State, Wish};
+use crate::{Initiators, ProviderError, State, Wish};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -98,14 +98,23 @@ enum Wanted<'a> {
 struct Looked {
     holds: bool,
     reading: String,
+    /// Why it would read the same if the old node still had access.
+    unprovable: Option<String>,
+    /// The newest token that the device has seen for the object.
+    newest: Option<LogIndex>,
 }
 
-/// What came of a change. Only `refused` promises that nothing happened.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Acted {
     Accepted(Nothing),
-    Refused(No),
+}
+
+/// May be the answer to any question, and is the only one that promises that nothing happened.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Refused {
+    refused: No,
 }
 
 #[derive(Deserialize)]
@@ -126,10 +135,23 @@ enum No {
 #[derive(Deserialize)]
 #[serde(tag = "finding", rename_all = "snake_case", deny_unknown_fields)]
 enum Checked {
-    Fine {},
-    Absent { text: String },
-    Faulty { text: String },
-    CannotTell { text: String },
+    Fine {
+        /// Of a volume: all initiators with a right or a session.
+        #[serde(default)]
+        holders: Vec<String>,
+    },
+    Unprovable {
+        text: String,
+    },
+    Absent {
+        text: String,
+    },
+    Faulty {
+        text: String,
+    },
+    CannotTell {
+        text: String,
+    },
 }
 
 impl Exec {
@@ -145,8 +167,11 @@ impl Exec {
     ) -> Result<Self, ProviderError> {
         let secret = std::str::from_utf8(secret)
             .map_err(|_| ProviderError::Configuration(format!("{program}: its secret is not a text")))?;
+        // It runs in `/`, where a relative path would lead elsewhere.
+        let program = std::path::absolute(programs.join(program.as_str()))
+            .map_err(|error| ProviderError::Configuration(format!("find {program}: {error}")))?;
         Ok(Exec {
-            program: programs.join(program.as_str()),
+            program,
             settings: Arc::new(settings.clone()),
             secret: Arc::new(Zeroizing::new(secret.to_owned())),
         })
@@ -155,17 +180,29 @@ impl Exec {
     pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
         let doing = format!("look whether to {wish}");
         let question = Question::Look { wish: wanted(wish)? };
-        let Looked { holds, reading } = self.ask(&doing, question, &Always, deadline).await?;
-        Ok(State::new(holds, reading))
+        let Looked { holds, reading, unprovable, newest } =
+            self.ask(&doing, question, &Always, deadline).await?;
+        let isolates = matches!(wish, Wish::Revoked { .. } | Wish::PortClosed { .. });
+        let state = match unprovable.filter(|_| holds && isolates) {
+            Some(why) => State::unprovable(self.hide(&reading), self.hide(&why)),
+            None => State::new(holds, self.hide(&reading)),
+        };
+        Ok(State { newest, ..state })
     }
 
-    pub(crate) async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
+    pub(crate) async fn check(
+        &self,
+        check: &Check,
+        described: &Initiators,
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
         let doing = format!("look for {check}");
         Ok(match self.ask(&doing, Question::Check { object: check }, &Always, deadline).await? {
-            Checked::Fine {} => Finding::Fine,
-            Checked::Absent { text } => Finding::Absent(text),
-            Checked::Faulty { text } => Finding::Faulty(text),
-            Checked::CannotTell { text } => Finding::CannotTell(text),
+            Checked::Fine { holders } => described.stranger(&holders).unwrap_or(Finding::Fine),
+            Checked::Unprovable { text } => Finding::Unprovable(self.hide(&text)),
+            Checked::Absent { text } => Finding::Absent(self.hide(&text)),
+            Checked::Faulty { text } => Finding::Faulty(self.hide(&text)),
+            Checked::CannotTell { text } => Finding::CannotTell(self.hide(&text)),
         })
     }
 
@@ -178,16 +215,19 @@ impl Exec {
     ) -> Result<(), ProviderError> {
         let doing = wish.to_string();
         let question = Question::Act { wish: wanted(wish)?, token };
-        let why = match self.ask(&doing, question, permit, deadline).await? {
-            Acted::Accepted(Nothing {}) => return Ok(()),
-            Acted::Refused(No::DeviceRefused { text }) => Refusal::DeviceRefused(text),
-            Acted::Refused(No::HeldByOther { text }) => Refusal::HeldByOther(text),
-            Acted::Refused(No::NotAdmitted { text }) => Refusal::NotAdmitted(text),
-            Acted::Refused(No::NotConfigured { text }) => Refusal::NotConfigured(text),
-            Acted::Refused(No::Unreachable { text }) => Refusal::Unreachable(text),
-            Acted::Refused(No::TokenTooOld { newest }) => Refusal::TokenTooOld { ours: token, newest },
-        };
-        Err(ProviderError::Refused { doing, why })
+        let Acted::Accepted(Nothing {}) = self.ask(&doing, question, permit, deadline).await?;
+        Ok(())
+    }
+
+    fn refusal(&self, no: No, ours: LogIndex) -> Refusal {
+        match no {
+            No::DeviceRefused { text } => Refusal::DeviceRefused(self.hide(&text)),
+            No::HeldByOther { text } => Refusal::HeldByOther(self.hide(&text)),
+            No::NotAdmitted { text } => Refusal::NotAdmitted(self.hide(&text)),
+            No::NotConfigured { text } => Refusal::NotConfigured(self.hide(&text)),
+            No::Unreachable { text } => Refusal::Unreachable(self.hide(&text)),
+            No::TokenTooOld { newest } => Refusal::TokenTooOld { ours, newest },
+        }
     }
 
     /// One run: the permit is checked right before the program is told what to do (R5).
@@ -200,6 +240,10 @@ impl Exec {
     ) -> Result<A, ProviderError> {
         let refused = |why| ProviderError::Refused { doing: doing.to_owned(), why };
         let garbled = |why: String| ProviderError::Garbled { doing: doing.to_owned(), why: self.hide(&why) };
+        let ours = match question {
+            Question::Act { token, .. } => token,
+            Question::Look { .. } | Question::Check { .. } => LogIndex(0),
+        };
         let request =
             Request { version: VERSION, question, settings: &self.settings, secret: self.secret.as_str() };
         let mut request = serde_json::to_vec(&request)
@@ -219,7 +263,13 @@ impl Exec {
         if !success {
             return Err(garbled(format!("{program} failed: {complaint}")));
         }
-        serde_json::from_slice(&answer).map_err(|error| garbled(format!("{program} answers: {error}")))
+        let unreadable = |error| garbled(format!("{program} answers: {error}"));
+        if serde_json::from_slice::<serde_json::Value>(&answer).map_err(unreadable)?.get("refused").is_some()
+        {
+            let Refused { refused: no } = serde_json::from_slice(&answer).map_err(unreadable)?;
+            return Err(refused(self.refusal(no, ours)));
+        }
+        serde_json::from_slice(&answer).map_err(unreadable)
     }
 
     /// Programs repeat what they were given when they fail.

@@ -5,7 +5,7 @@
 //! What it never does: it opens no port and boots nothing, and sends its token to nobody whom its authority did not sign.
 
 use crate::rack::{self, Rack};
-use crate::{ProviderError, State, Wish};
+use crate::{Initiators, ProviderError, State, Wish};
 use reqwest::Url;
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
@@ -48,9 +48,24 @@ impl Iscsi {
         self.0.look(wish, deadline).await
     }
 
-    pub(crate) async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
+    pub(crate) async fn check(
+        &self,
+        check: &Check,
+        described: &Initiators,
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
         match check {
-            Check::Volume(_) | Check::Snapshot(_) | Check::Backup(_) => self.0.check(check, deadline).await,
+            Check::Volume(_) if !described.spares.is_empty() => {
+                let found = self.0.check(check, described, deadline).await?;
+                if !matches!(found, Finding::Fine | Finding::Unprovable(_)) {
+                    return Ok(found);
+                }
+                let known = self.0.initiators(deadline).await?;
+                Ok(known.and_then(|known| described.unknown_spare(&known)).unwrap_or(found))
+            }
+            Check::Volume(_) | Check::Snapshot(_) | Check::Backup(_) => {
+                self.0.check(check, described, deadline).await
+            }
             Check::Port(_) | Check::Boot(_) | Check::Free(_) => {
                 Ok(Finding::CannotTell(format!("a storage host knows nothing of {check}")))
             }

@@ -10,6 +10,7 @@ pub mod boot;
 mod carry_out;
 mod check;
 pub mod exec;
+mod initiators;
 pub mod inventory;
 pub mod ipxe;
 pub mod iscsi;
@@ -21,7 +22,8 @@ pub mod storage;
 mod wish;
 
 pub use carry_out::carry_out;
-pub use check::check;
+pub use check::{check, check_against};
+pub use initiators::Initiators;
 pub use wish::Wish;
 
 use ::openstack::{Cloud, Settings};
@@ -88,6 +90,19 @@ pub trait Provider: Send + Sync {
         deadline: Instant,
     ) -> impl Future<Output = Result<Finding, ProviderError>> + Send;
 
+    /// [`Provider::check`], and for storage that knows nodes by initiator names, whether those are as described.
+    ///
+    /// # Errors
+    /// As [`Provider::check`].
+    fn check_against(
+        &self,
+        check: &Check,
+        _described: &Initiators,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Finding, ProviderError>> + Send {
+        self.check(check, deadline)
+    }
+
     /// Reads what nodes there are and what they have. Changes nothing. For clouds; no other provider keeps a list of nodes.
     ///
     /// # Errors
@@ -124,6 +139,8 @@ pub struct State {
     pub stage: Stage,
     /// The reading, in the provider's words, for people.
     pub reading: String,
+    /// The newest token that the device has seen for the object, if it tells.
+    pub newest: Option<LogIndex>,
 }
 
 /// How near an object is to what is wished.
@@ -143,22 +160,26 @@ pub enum Stage {
 impl State {
     /// One that is as wished, or is not yet.
     pub fn new(holds: bool, reading: String) -> State {
-        State { stage: if holds { Stage::There } else { Stage::NotYet }, reading }
+        State { stage: if holds { Stage::There } else { Stage::NotYet }, reading, newest: None }
+    }
+
+    pub(crate) fn with_token(self, newest: LogIndex) -> State {
+        State { newest: Some(newest), ..self }
     }
 
     /// An isolation whose reading proves nothing, and why. It is asked for even if it reads so already.
     pub fn unprovable(reading: impl std::fmt::Display, why: impl std::fmt::Display) -> State {
-        State { stage: Stage::Unprovable, reading: format!("{reading}; {why}") }
+        State { stage: Stage::Unprovable, reading: format!("{reading}; {why}"), newest: None }
     }
 
     /// One that is not as wished, and that the provider does nothing about.
     pub fn idle(reading: String) -> State {
-        State { stage: Stage::Idle, reading }
+        State { stage: Stage::Idle, reading, newest: None }
     }
 
     /// One at which the provider has failed.
     pub fn failed(reading: String) -> State {
-        State { stage: Stage::Failed, reading }
+        State { stage: Stage::Failed, reading, newest: None }
     }
 }
 
@@ -247,12 +268,21 @@ impl Provider for Backend {
     }
 
     async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
+        self.check_against(check, &Initiators::default(), deadline).await
+    }
+
+    async fn check_against(
+        &self,
+        check: &Check,
+        described: &Initiators,
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
         match self {
-            Backend::Rack(rack) => rack.check(check, deadline).await,
+            Backend::Rack(rack) => rack.check(check, described, deadline).await,
             Backend::Ovsdb(ovsdb) => ovsdb.check(check, deadline).await,
             Backend::Boot(boot) => boot.check(check, deadline).await,
-            Backend::Exec(exec) => exec.check(check, deadline).await,
-            Backend::Iscsi(iscsi) => iscsi.check(check, deadline).await,
+            Backend::Exec(exec) => exec.check(check, described, deadline).await,
+            Backend::Iscsi(iscsi) => iscsi.check(check, described, deadline).await,
             Backend::Openstack(cloud) => cloud.check(check, deadline).await,
         }
     }

@@ -1,37 +1,42 @@
 //! Open vSwitch as a network provider, over its database (OVSDB, RFC 7047).
 //!
 //! What this is: a port of the switch as one row that is read and written in transactions: access VLAN, further tagged VLANs,
-//! or the park VLAN, in which a fenced node reaches nobody.
+//! or the park VLAN. A parked port is also blocked over OpenFlow, and only that block proves it closed.
 //! Why it exists: switches that speak OVSDB are opened and closed without a vendor's controller.
 //! What it never does: it believes no database row that the switch itself has not yet taken over (`cur_cfg`), writes to no
 //! row that somebody else has changed since it was read, and touches no key of others.
 
+mod bridge;
+mod openflow;
+mod tls;
+mod wire;
+
 use crate::{ProviderError, State, Wish};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use bridge::{Bridge, Link, OPENFLOW_PORT};
+use openflow::Channel;
+use rustls::pki_types::ServerName;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{Error, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tls::tls_config;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::TlsConnector;
 use vocabulary::{Check, Finding, LogIndex, Permit, Refusal, vlans};
+use wire::{Stream, Wire, map, rows, set, uuid};
 
 /// Longest time for a connection, TLS included. A database on the management network answers in a millisecond.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// Largest answer that is read, in bytes. One port with its links has a few hundred.
-const ANSWER_MAX: usize = 256 * 1024;
-/// Links of one port (a bond) whose state is read. A switch allows eight in a LAG.
-const LINKS_MAX: usize = 16;
 /// Key in `external_ids` of a port: the newest token that was written (R8).
 const TOKEN_KEY: &str = "ha-token";
+/// Key in `external_ids` of a port that we have ever blocked: without OpenFlow nobody can tell that it is open.
+const OPENFLOW_KEY: &str = "ha-openflow";
+/// Longest time to read a port over OpenFlow; it takes milliseconds. Longer: a listener behind a firewall delays every fence.
+/// Shorter: a busy switch costs the proof.
+const OPENFLOW_MAX: Duration = Duration::from_secs(3);
 
 /// `vlan_mode` of a port that passes one VLAN, untagged (ovs-vswitchd.conf.db(5)).
 const ACCESS: &str = "access";
@@ -68,6 +73,7 @@ impl fmt::Debug for Ovsdb {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Port {
+    uuid: String,
     tag: Option<u16>,
     trunks: BTreeSet<u16>,
     mode: Option<String>,
@@ -82,7 +88,7 @@ struct Setting {
     tag: u16,
     /// Those beside it, tagged.
     trunks: BTreeSet<u16>,
-    /// Parked ports do not even reach each other.
+    /// True for a closed port: parked ports do not even reach each other.
     protected: bool,
 }
 
@@ -117,10 +123,26 @@ impl Ovsdb {
         let doing = format!("look whether to {wish}");
         let (name, wanted) = self.wanted(wish)?;
         let mut wire = self.connect(&doing, deadline).await?;
-        let (port, is_applied) = wire.read_port(&doing, name).await?;
-        let links = wire.read_links(&doing, &port.links).await?;
-        let holds = port.is(&wanted) && is_applied;
-        Ok(State::new(holds, port.reading(&links, is_applied)))
+        let (port, is_applied) = Port::read(&mut wire, &doing, name).await?;
+        let bridge = Bridge::read(&mut wire, &doing, &port.uuid, &port.links).await?;
+        let reading = port.reading(&bridge.links, is_applied);
+        if !port.is(&wanted) || !is_applied {
+            return Ok(State::new(false, reading));
+        }
+        let state = match (self.channel(&bridge, deadline).await, wanted.protected) {
+            (Ok(channel), true) if !channel.is(true) => State::new(false, format!("{reading}, not blocked")),
+            (Ok(_), true) => match bridge.doubt() {
+                Some(why) => State::unprovable(reading, why),
+                None => State::new(true, format!("{reading}, blocked")),
+            },
+            (Err(why), true) => State::unprovable(reading, bridge.doubt().unwrap_or(why)),
+            (Ok(channel), false) if !channel.is(false) => {
+                State::new(false, format!("{reading}, still blocked"))
+            }
+            (Err(why), false) if port.may_be_blocked() => State::new(false, format!("{reading}; {why}")),
+            (Ok(_) | Err(_), false) => State::new(true, reading),
+        };
+        Ok(state.with_token(port.token()))
     }
 
     /// A port without a link may only have a node that is off, so that is no fault.
@@ -132,13 +154,18 @@ impl Ovsdb {
                 return Err(ProviderError::Configuration(format!("{doing}: a switch has ports only")));
             }
         };
-        match self.connect(&doing, deadline).await?.read_port(&doing, port).await {
-            Ok(_) => Ok(Finding::Fine),
+        let mut wire = self.connect(&doing, deadline).await?;
+        let (port, _) = match Port::read(&mut wire, &doing, port).await {
             Err(ProviderError::Refused { why: Refusal::NotConfigured(missing), .. }) => {
-                Ok(Finding::Absent(missing))
+                return Ok(Finding::Absent(missing));
             }
-            Err(error) => Err(error),
-        }
+            read => read?,
+        };
+        let bridge = Bridge::read(&mut wire, &doing, &port.uuid, &port.links).await?;
+        Ok(match self.channel(&bridge, deadline).await {
+            Err(why) if port.protected && port.may_be_blocked() => Finding::Faulty(why),
+            channel => bridge.doubt().or(channel.err()).map_or(Finding::Fine, Finding::Unprovable),
+        })
     }
 
     pub(crate) async fn act(
@@ -152,19 +179,82 @@ impl Ovsdb {
         let refused = |why| ProviderError::Refused { doing: doing.clone(), why };
         let (name, wanted) = self.wanted(wish)?;
         let mut wire = self.connect(&doing, deadline).await?;
-        let (port, _) = wire.read_port(&doing, name).await.map_err(unsent)?;
+        let (port, _) = Port::read(&mut wire, &doing, name).await.map_err(unsent)?;
         let newest = port.token();
         if newest > token {
             return Err(refused(Refusal::TokenTooOld { ours: token, newest }));
         }
-        let operations = change(name, &port, &wanted, token, &doing);
+        let bridge = Bridge::read(&mut wire, &doing, &port.uuid, &port.links).await.map_err(unsent)?;
+        let channel = match self.channel(&bridge, deadline).await {
+            Err(why) if !wanted.protected && port.may_be_blocked() => {
+                return Err(refused(Refusal::Unreachable(why)));
+            }
+            // The port is parked all the same, and the next look says why that proves nothing.
+            channel => channel.ok(),
+        };
+        let operations = change(name, &port, &wanted, token, wanted.protected && channel.is_some(), &doing);
         permit.check().map_err(refused)?;
-        let results = wire.transact(&doing, &operations).await?;
-        match results.get(1).and_then(|result| result.get("count")).and_then(Value::as_u64) {
-            Some(1) => Ok(()),
-            Some(count) => Err(refused(Refusal::NotConfigured(format!("{count} ports are named {name}")))),
-            None => Err(ProviderError::Garbled { doing, why: "it does not say what it changed".to_owned() }),
+        let results = wire.transact(&doing, &operations).await;
+        let count = results.map(|results| results.get(1)?.get("count")?.as_u64());
+        match count {
+            Ok(Some(1)) => {}
+            Ok(Some(count)) => {
+                return Err(refused(Refusal::NotConfigured(format!("{count} ports are named {name}"))));
+            }
+            Ok(None) => {
+                return Err(ProviderError::Garbled {
+                    doing,
+                    why: "it does not say what it changed".to_owned(),
+                });
+            }
+            Err(lost @ ProviderError::NoAnswer { .. }) => {
+                if !self.has_token(&doing, name, token, deadline).await {
+                    return Err(lost);
+                }
+            }
+            Err(error) => return Err(error),
         }
+        // OpenFlow knows no tokens, so it comes after the database took ours. From here on no failure is a refusal.
+        let Some(channel) = channel else { return Ok(()) };
+        let half_done =
+            |why: crate::Cause| ProviderError::NoAnswer { doing: doing.clone(), source: Some(why) };
+        permit.check().map_err(|why| half_done(why.to_string().into()))?;
+        within(deadline, channel.set(wanted.protected)).await.map_err(|error| half_done(error.into()))
+    }
+
+    /// Whether a transaction whose answer was lost is seen to have happened.
+    async fn has_token(&self, doing: &str, name: &str, token: LogIndex, deadline: Instant) -> bool {
+        let Ok(mut wire) = self.connect(doing, deadline).await else { return false };
+        Port::read(&mut wire, doing, name).await.is_ok_and(|(port, _)| port.token() == token)
+    }
+
+    /// OpenFlow to the port's bridge, at the database's host and as well protected as the database; or why there is none.
+    async fn channel(&self, bridge: &Bridge, deadline: Instant) -> Result<Channel, String> {
+        let (name, method) = (&bridge.name, if self.tls.is_some() { "pssl" } else { "ptcp" });
+        let (host, _) = self.address.rsplit_once(':').unwrap_or_default();
+        let numbers: Vec<u32> = bridge.links.iter().filter_map(|link| link.number).collect();
+        // Half of the time stays for the database.
+        let now = Instant::now();
+        let limit = now + OPENFLOW_MAX.min(deadline.saturating_duration_since(now) / 2);
+        let mut why = format!(
+            "bridge {name} has no OpenFlow listener to block ports with, and flows or trunks may pass a parked port's \
+             frames; run `ovs-vsctl set-controller {name} {method}:{OPENFLOW_PORT}:{host}`"
+        );
+        for port in bridge.listeners(method) {
+            let address = format!("{host}:{port}");
+            let open = async {
+                let datapath = bridge.datapath.ok_or_else(|| Error::other("it has no datapath id"))?;
+                Channel::open(self.stream(&address).await?, datapath, &numbers).await
+            };
+            why = match within(limit, open).await {
+                Ok(channel) => return Ok(channel),
+                Err(error) => format!(
+                    "no OpenFlow to bridge {name} at {address}: {error}; check ovs-vswitchd, the firewall and the \
+                     bridge's `protocols`"
+                ),
+            };
+        }
+        Err(why)
     }
 
     /// The port of a wish, and how it is to be. Volumes and boot sources are no switch's work.
@@ -198,21 +288,21 @@ impl Ovsdb {
             doing: format!("{doing} at {}", self.address),
             source: source.into(),
         };
-        let connecting = async {
-            let stream = TcpStream::connect(&self.address).await?;
-            stream.set_nodelay(true)?;
-            let stream: Box<dyn Stream> = match &self.tls {
-                None => Box::new(stream),
-                Some((connector, name)) => Box::new(connector.connect(name.clone(), stream).await?),
-            };
-            Ok(stream)
-        };
-        let stream = timeout_at(limit, connecting)
-            .await
-            .unwrap_or_else(|_| Err(Error::from(ErrorKind::TimedOut)))
-            .map_err(unreachable)?;
-        Ok(Wire { stream, read: vec![], id: 0, deadline })
+        Ok(Wire::new(within(limit, self.stream(&self.address)).await.map_err(unreachable)?, deadline))
     }
+
+    async fn stream(&self, address: &str) -> Result<Box<dyn Stream>, Error> {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        Ok(match &self.tls {
+            None => Box::new(stream),
+            Some((connector, name)) => Box::new(connector.connect(name.clone(), stream).await?),
+        })
+    }
+}
+
+async fn within<T>(limit: Instant, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    timeout_at(limit, work).await.unwrap_or_else(|_| Err(Error::from(ErrorKind::TimedOut)))
 }
 
 /// Until the change itself is sent, no failure leaves anything behind.
@@ -235,11 +325,19 @@ fn unsent(error: ProviderError) -> ProviderError {
 
 /// The transaction that sets a port. It fails as a whole if the row's token is not the one that was read (§5.2.6), and asks
 /// the switch to say when it has taken the change over.
-fn change(name: &str, port: &Port, wanted: &Setting, token: LogIndex, doing: &str) -> Vec<Value> {
+fn change(
+    name: &str,
+    port: &Port,
+    wanted: &Setting,
+    token: LogIndex,
+    blocks: bool,
+    doing: &str,
+) -> Vec<Value> {
     let named = json!([["name", "==", name]]);
     let ids = |ids: &BTreeMap<String, String>| json!(["map", ids.iter().collect::<Vec<_>>()]);
     let mut next = port.external_ids.clone();
     next.insert(TOKEN_KEY.to_owned(), token.0.to_string());
+    next.extend(blocks.then(|| (OPENFLOW_KEY.to_owned(), "used".to_owned())));
     let row = json!({
         "tag": wanted.tag,
         "trunks": ["set", wanted.trunks],
@@ -263,93 +361,14 @@ impl Setting {
 }
 
 impl Port {
-    /// Reads a row of the table `Port`.
-    fn of(row: &Map<String, Value>) -> Option<Port> {
-        let column = |name: &str| row.get(name);
-        let vlan = |value: &Value| value.as_u64().and_then(|vlan| u16::try_from(vlan).ok());
-        Some(Port {
-            tag: set(column("tag")?)?.first().copied().and_then(vlan),
-            trunks: set(column("trunks")?)?.into_iter().map(vlan).collect::<Option<_>>()?,
-            mode: set(column("vlan_mode")?)?.first().and_then(|mode| mode.as_str()).map(str::to_owned),
-            protected: column("protected")?.as_bool()?,
-            external_ids: map(column("external_ids")?)?,
-            links: set(column("interfaces")?)?.into_iter().map(uuid).collect::<Option<_>>()?,
-        })
-    }
-
-    fn is(&self, wanted: &Setting) -> bool {
-        self.tag == Some(wanted.tag)
-            && self.trunks == wanted.trunks
-            && self.protected == wanted.protected
-            && self.mode.as_deref() == Some(wanted.mode())
-    }
-
-    fn token(&self) -> LogIndex {
-        LogIndex(self.external_ids.get(TOKEN_KEY).and_then(|token| token.parse().ok()).unwrap_or_default())
-    }
-
-    fn reading(&self, links: &[(String, String)], is_applied: bool) -> String {
-        let mode = match self.mode.as_deref() {
-            Some(ACCESS) => String::new(),
-            Some(mode) => format!(", {mode}"),
-            None => ", no mode".to_owned(),
-        };
-        let tag = self.tag.map_or_else(|| "no vlan".to_owned(), |tag| format!("vlan {tag}"));
-        let vlans = vlans(tag, &self.trunks);
-        let protected = if self.protected { ", isolated" } else { "" };
-        let links: String = links.iter().map(|(name, state)| format!(", link {name} {state}")).collect();
-        let pending = if is_applied { "" } else { ", not yet taken over by the switch" };
-        format!("{vlans}{mode}{protected}{links}, token {}{pending}", self.token())
-    }
-}
-
-/// A set (§5.1): an atom stands for a set of one.
-fn set(value: &Value) -> Option<Vec<&Value>> {
-    match value.as_array().map(Vec::as_slice) {
-        Some([kind, items]) if kind == "set" => Some(items.as_array()?.iter().collect()),
-        Some([kind, _]) if kind == "uuid" => Some(vec![value]),
-        Some(_) => None,
-        None => Some(vec![value]),
-    }
-}
-
-/// A map of texts (§5.1).
-fn map(value: &Value) -> Option<BTreeMap<String, String>> {
-    let [kind, pairs] = value.as_array()?.as_slice() else { return None };
-    let pair = |pair: &Value| match pair.as_array()?.as_slice() {
-        [key, value] => Some((key.as_str()?.to_owned(), value.as_str()?.to_owned())),
-        _ => None,
-    };
-    (kind == "map").then(|| pairs.as_array()?.iter().map(pair).collect())?
-}
-
-fn uuid(value: &Value) -> Option<String> {
-    match value.as_array()?.as_slice() {
-        [kind, uuid] if kind == "uuid" => Some(uuid.as_str()?.to_owned()),
-        _ => None,
-    }
-}
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-/// One connection, for one look or one change.
-struct Wire {
-    stream: Box<dyn Stream>,
-    read: Vec<u8>,
-    id: u64,
-    deadline: Instant,
-}
-
-impl Wire {
     /// The port of this name, and whether the switch has taken over all that the database says.
-    async fn read_port(&mut self, doing: &str, name: &str) -> Result<(Port, bool), ProviderError> {
-        let columns = ["tag", "trunks", "vlan_mode", "protected", "external_ids", "interfaces"];
+    async fn read(wire: &mut Wire, doing: &str, name: &str) -> Result<(Port, bool), ProviderError> {
+        let columns = ["_uuid", "tag", "trunks", "vlan_mode", "protected", "external_ids", "interfaces"];
         let operations = [
             json!({ "op": "select", "table": "Port", "where": [["name", "==", name]], "columns": columns }),
             json!({ "op": "select", "table": "Open_vSwitch", "where": [], "columns": ["next_cfg", "cur_cfg"] }),
         ];
-        let results = self.transact(doing, &operations).await?;
+        let results = wire.transact(doing, &operations).await?;
         let garbled = |what: &str| ProviderError::Garbled { doing: doing.to_owned(), why: what.to_owned() };
         let row = match rows(&results, 0).ok_or_else(|| garbled("no rows"))? {
             [row] => row,
@@ -366,169 +385,49 @@ impl Wire {
         Ok((port, current >= next))
     }
 
-    /// Name and state of each link of a port.
-    async fn read_links(
-        &mut self,
-        doing: &str,
-        links: &[String],
-    ) -> Result<Vec<(String, String)>, ProviderError> {
-        let select = |link: &String| {
-            json!({ "op": "select", "table": "Interface", "where": [["_uuid", "==", ["uuid", link]]],
-                "columns": ["name", "link_state"] })
+    /// Reads a row of the table `Port`.
+    fn of(row: &Map<String, Value>) -> Option<Port> {
+        let column = |name: &str| row.get(name);
+        let vlan = |value: &Value| value.as_u64().and_then(|vlan| u16::try_from(vlan).ok());
+        Some(Port {
+            uuid: uuid(column("_uuid")?)?,
+            tag: set(column("tag")?)?.first().copied().and_then(vlan),
+            trunks: set(column("trunks")?)?.into_iter().map(vlan).collect::<Option<_>>()?,
+            mode: set(column("vlan_mode")?)?.first().and_then(|mode| mode.as_str()).map(str::to_owned),
+            protected: column("protected")?.as_bool()?,
+            external_ids: map(column("external_ids")?)?,
+            links: set(column("interfaces")?)?.into_iter().map(uuid).collect::<Option<_>>()?,
+        })
+    }
+
+    fn is(&self, wanted: &Setting) -> bool {
+        self.tag == Some(wanted.tag)
+            && self.trunks == wanted.trunks
+            && self.protected == wanted.protected
+            && self.mode.as_deref() == Some(wanted.mode())
+    }
+
+    fn may_be_blocked(&self) -> bool {
+        self.external_ids.contains_key(OPENFLOW_KEY)
+    }
+
+    fn token(&self) -> LogIndex {
+        LogIndex(self.external_ids.get(TOKEN_KEY).and_then(|token| token.parse().ok()).unwrap_or_default())
+    }
+
+    fn reading(&self, links: &[Link], is_applied: bool) -> String {
+        let mode = match self.mode.as_deref() {
+            Some(ACCESS) => String::new(),
+            Some(mode) => format!(", {mode}"),
+            None => ", no mode".to_owned(),
         };
-        let operations: Vec<Value> = links.iter().take(LINKS_MAX).map(select).collect();
-        let results = self.transact(doing, &operations).await?;
-        let link = |index: usize| {
-            let row = rows(&results, index)?.first()?;
-            let state = set(row.get("link_state")?)?.first().and_then(|state| state.as_str());
-            Some((row.get("name")?.as_str()?.to_owned(), state.unwrap_or("unknown").to_owned()))
-        };
-        Ok((0..operations.len()).filter_map(link).collect())
-    }
-
-    /// One transaction (§4.1.3): the results of its operations, or why it did not happen.
-    async fn transact(&mut self, doing: &str, operations: &[Value]) -> Result<Vec<Value>, ProviderError> {
-        self.id += 1;
-        let mut params = vec![json!("Open_vSwitch")];
-        params.extend_from_slice(operations);
-        let request = json!({ "method": "transact", "params": params, "id": self.id }).to_string();
-        let (deadline, no_answer) = (self.deadline, |source: Option<Error>| ProviderError::NoAnswer {
-            doing: doing.to_owned(),
-            source: source.map(Into::into),
-        });
-        let exchange = async {
-            self.stream.write_all(request.as_bytes()).await?;
-            self.stream.flush().await?;
-            self.answer().await
-        };
-        let answer = match timeout_at(deadline, exchange).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(source)) if source.kind() == ErrorKind::InvalidData => {
-                return Err(ProviderError::Garbled { doing: doing.to_owned(), why: source.to_string() });
-            }
-            Ok(Err(source)) => return Err(no_answer(Some(source))),
-            Err(_) => return Err(no_answer(None)),
-        };
-        let refused = |why: &Value| {
-            let said = |key: &str| why.get(key).and_then(Value::as_str).unwrap_or_default();
-            let text = format!("{} {}", said("error"), said("details"));
-            let why = Refusal::DeviceRefused(text.trim().chars().take(200).collect());
-            ProviderError::Refused { doing: doing.to_owned(), why }
-        };
-        if let Some(error) = answer.get("error").filter(|error| !error.is_null()) {
-            return Err(refused(error));
-        }
-        let garbled = || ProviderError::Garbled { doing: doing.to_owned(), why: "no result".to_owned() };
-        let results = answer.get("result").and_then(Value::as_array).ok_or_else(garbled)?;
-        // A failed operation undoes the whole transaction (§4.1.3); what comes after it is null.
-        match results.iter().find(|result| result.get("error").is_some()) {
-            Some(error) => Err(refused(error)),
-            None => Ok(results.clone()),
-        }
-    }
-
-    /// The answer to the newest request. What the server asks of us meanwhile (`echo`) can wait: connections are short.
-    async fn answer(&mut self) -> Result<Value, Error> {
-        loop {
-            let mut values = serde_json::Deserializer::from_slice(&self.read).into_iter::<Value>();
-            let next = values.next();
-            let used = values.byte_offset();
-            match next {
-                Some(Ok(value)) => {
-                    self.read.drain(..used);
-                    if value.get("id").and_then(Value::as_u64) == Some(self.id)
-                        && value.get("method").is_none()
-                    {
-                        return Ok(value);
-                    }
-                    continue;
-                }
-                Some(Err(error)) if !error.is_eof() => return Err(Error::new(ErrorKind::InvalidData, error)),
-                Some(Err(_)) | None => {}
-            }
-            if self.read.len() > ANSWER_MAX {
-                let why = format!("the answer is longer than {ANSWER_MAX} bytes");
-                return Err(Error::new(ErrorKind::InvalidData, why));
-            }
-            if self.stream.read_buf(&mut self.read).await? == 0 {
-                return Err(Error::from(ErrorKind::UnexpectedEof));
-            }
-        }
-    }
-}
-
-fn rows(results: &[Value], index: usize) -> Option<&[Value]> {
-    results.get(index)?.get("rows")?.as_array().map(Vec::as_slice)
-}
-
-type AnyError = Box<dyn std::error::Error + Send + Sync>;
-
-fn tls_config(settings: &Settings<'_>) -> Result<ClientConfig, AnyError> {
-    let ca = settings.ca.ok_or("ssl needs `ca`")?;
-    let certificate = settings.certificate.ok_or("ssl needs `certificate`")?;
-    let mut roots = RootCertStore::empty();
-    for root in CertificateDer::pem_slice_iter(ca.as_bytes()) {
-        roots.add(root?)?;
-    }
-    let chain = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect::<Result<Vec<_>, _>>()?;
-    let key = PrivateKeyDer::from_pem_slice(settings.key)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier =
-        WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build()?;
-    let mut config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(SignedByOurs(verifier)))
-        .with_client_auth_cert(chain, key)?;
-    // Open vSwitch demands a certificate but names no session context, so OpenSSL ends a resumed session with an internal
-    // error (SSL_CTX_set_session_id_context(3)); seen with 3.1.0.
-    config.resumption = Resumption::disabled();
-    Ok(config)
-}
-
-/// What OVSDB's own tools demand of a switch's certificate: that our authority has signed it, whatever name it bears
-/// (`ovs-pki` writes the switch's id, not its address).
-#[derive(Debug)]
-struct SignedByOurs(Arc<WebPkiServerVerifier>);
-
-impl ServerCertVerifier for SignedByOurs {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        match self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
-            // The chain is verified before the name.
-            Err(rustls::Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            verified => verified,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls12_signature(message, cert, dss)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        dss: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.0.verify_tls13_signature(message, cert, dss)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        let tag = self.tag.map_or_else(|| "no vlan".to_owned(), |tag| format!("vlan {tag}"));
+        let vlans = vlans(tag, &self.trunks);
+        let protected = if self.protected { ", isolated" } else { "" };
+        let links: String =
+            links.iter().map(|Link { name, state, .. }| format!(", link {name} {state}")).collect();
+        let pending = if is_applied { "" } else { ", not yet taken over by the switch" };
+        format!("{vlans}{mode}{protected}{links}, token {}{pending}", self.token())
     }
 }
 
@@ -547,8 +446,17 @@ mod tests {
             proptest::sample::select(words.to_vec()).prop_map(Value::from),
         ];
         leaf.prop_recursive(4, 64, 6, move |inner| {
-            let columns =
-                ["tag", "trunks", "vlan_mode", "protected", "external_ids", "interfaces", "rows", "count"];
+            let columns = [
+                "_uuid",
+                "tag",
+                "trunks",
+                "vlan_mode",
+                "protected",
+                "external_ids",
+                "interfaces",
+                "rows",
+                "count",
+            ];
             let key = proptest::sample::select(columns.to_vec()).prop_map(str::to_owned);
             prop_oneof![
                 proptest::collection::vec(inner.clone(), 0..6).prop_map(Value::from),
@@ -570,12 +478,12 @@ mod tests {
 
     #[test]
     fn a_row_as_the_switch_writes_it() {
-        let row = json!({ "tag": ["set", []], "trunks": ["set", [7, 8]], "vlan_mode": "trunk", "protected": false,
+        let row = json!({ "_uuid": ["uuid", "p"], "tag": ["set", []], "trunks": ["set", [7, 8]], "vlan_mode": "trunk", "protected": false,
             "external_ids": ["map", [["ha-token", "12"]]], "interfaces": ["set", [["uuid", "a"], ["uuid", "b"]]] });
         let port = Port::of(row.as_object().unwrap()).unwrap();
         assert_eq!((port.tag, port.token(), port.links.len()), (None, LogIndex(12), 2));
         assert_eq!(
-            port.reading(&[("l1".to_owned(), "up".to_owned())], false),
+            port.reading(&[Link { name: "l1".to_owned(), state: "up".to_owned(), number: None }], false),
             "no vlan +7 +8, trunk, link l1 up, token i12, not yet taken over by the switch"
         );
     }

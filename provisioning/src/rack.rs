@@ -4,7 +4,7 @@
 //! Why it exists: the demo, the tests and a newcomer need storage, a switch and a boot service without owning any.
 //! What it never does: it trusts no acknowledgement and follows no redirect, and shows its token to nobody.
 
-use crate::{ProviderError, State, Wish};
+use crate::{Initiators, ProviderError, State, Wish};
 use reqwest::{Client, Method, Response, StatusCode, Url};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeSet;
@@ -19,8 +19,8 @@ use zeroize::Zeroizing;
 const CONNECT_MAX: Duration = Duration::from_millis(500);
 /// Longest time for one request, whatever the deadline: a device that hangs must not hold a connection for ever.
 pub(crate) const REQUEST_MAX: Duration = Duration::from_secs(30);
-/// Largest answer that is read, in bytes. The rack's answers have a few hundred.
-const ANSWER_MAX: usize = 64 * 1024;
+/// Largest answer that is read, in bytes. The rack's answers have a few hundred; a storage host's list of initiators 50 for each.
+const ANSWER_MAX: usize = 1024 * 1024;
 
 /// What the array says of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +31,16 @@ pub struct VolumeState {
     pub sessions: Vec<String>,
     /// The newest token seen for it.
     pub newest: LogIndex,
+    /// Why somebody who is not listed may still reach the disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unprovable: Option<String>,
+}
+
+impl VolumeState {
+    /// A right without a session is as bad as a session without a right (R3).
+    fn users(&self) -> BTreeSet<&String> {
+        self.holders.iter().chain(&self.sessions).collect()
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -206,11 +216,11 @@ impl Rack {
         match wish {
             Wish::Revoked { holder, .. } => {
                 let state: VolumeState = self.read(&doing, path, deadline).await?;
-                Ok(State::new(is_revoked(&state, holder), read_volume(&state)))
+                revoked(&state, holder).map_err(|why| ProviderError::Refused { doing, why })
             }
             Wish::Attached { holder, .. } => {
                 let state: VolumeState = self.read(&doing, path, deadline).await?;
-                Ok(State::new(is_attached(&state, holder), read_volume(&state)))
+                Ok(State::new(is_attached(&state, holder), read_volume(&state)).with_token(state.newest))
             }
             Wish::Snapshot { name, .. } => {
                 let state: SnapshotState = self.read(&doing, path, deadline).await?;
@@ -218,12 +228,13 @@ impl Rack {
             }
             Wish::PortClosed { .. } => {
                 let state: PortState = self.read(&doing, path, deadline).await?;
-                Ok(State::new(state.setting == PortSetting::Closed, read_port(&state)))
+                Ok(State::new(state.setting == PortSetting::Closed, read_port(&state))
+                    .with_token(state.newest))
             }
             Wish::PortOpen { vlan, tagged, mac, .. } => {
                 let state: PortState = self.read(&doing, path, deadline).await?;
                 let wished = PortSetting::Open { vlan: *vlan, tagged: tagged.clone(), mac: mac.clone() };
-                Ok(State::new(state.setting == wished, read_port(&state)))
+                Ok(State::new(state.setting == wished, read_port(&state)).with_token(state.newest))
             }
             Wish::VifAttached { .. } | Wish::Claimed { .. } | Wish::Cleaned { .. } => {
                 Err(crate::clouds_only(wish))
@@ -236,7 +247,12 @@ impl Rack {
         }
     }
 
-    pub(crate) async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
+    pub(crate) async fn check(
+        &self,
+        check: &Check,
+        described: &Initiators,
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
         let doing = format!("look for {check}");
         let read = match check {
             Check::Free(_) => return Ok(Finding::CannotTell(format!("a rack knows nothing of {check}"))),
@@ -245,7 +261,10 @@ impl Rack {
             }
             Check::Volume(volume) => {
                 let state = self.find(&doing, ["volumes", volume.volume.as_str()], deadline).await?;
-                state.map(|_: VolumeState| Finding::Fine)
+                state.map(|state: VolumeState| {
+                    let stranger = described.stranger(state.users());
+                    stranger.or(state.unprovable.map(Finding::Unprovable)).unwrap_or(Finding::Fine)
+                })
             }
             Check::Snapshot(volume) => {
                 let state = self.find(&doing, ["snapshots", volume.volume.as_str()], deadline).await?;
@@ -266,6 +285,17 @@ impl Rack {
             }
         };
         Ok(read.unwrap_or_else(|not_there| Finding::Absent(not_there.error)))
+    }
+
+    /// The initiators that a storage host knows; `None` from an `ha-storage` too old to tell.
+    pub(crate) async fn initiators(
+        &self,
+        deadline: Instant,
+    ) -> Result<Option<BTreeSet<String>>, ProviderError> {
+        match self.read("list initiators", ["config", "initiators"], deadline).await {
+            Err(ProviderError::Refused { why: Refusal::NotConfigured(_), .. }) => Ok(None),
+            known => known.map(Some),
+        }
     }
 
     pub(crate) async fn act(
@@ -496,9 +526,22 @@ fn not_ok(doing: &str, token: LogIndex, status: StatusCode, body: &[u8]) -> Prov
     ProviderError::Refused { doing, why }
 }
 
-/// A right without a session is as bad as a session without a right: both must be gone (R3).
-fn is_revoked(state: &VolumeState, initiator: &str) -> bool {
-    !state.holders.iter().chain(&state.sessions).any(|name| name == initiator)
+/// Revoked means that nobody has the volume: any other name may be the old node's real one. It may also be a healthy
+/// machine's, so nothing is taken from it.
+fn revoked(state: &VolumeState, initiator: &String) -> Result<State, Refusal> {
+    let (users, reading) = (state.users(), read_volume(state));
+    let read = match (users.first(), &state.unprovable) {
+        (None, None) => State::new(true, reading),
+        (None, Some(why)) => State::unprovable(reading, why),
+        (Some(_), _) if users.contains(initiator) => State::new(false, reading),
+        (Some(other), _) => {
+            return Err(Refusal::HeldByOther(format!(
+                "{}, not by {initiator}; if that is the old node, revoke it at the storage",
+                other.escape_debug()
+            )));
+        }
+    };
+    Ok(read.with_token(state.newest))
 }
 
 fn is_attached(state: &VolumeState, initiator: &str) -> bool {

@@ -11,7 +11,7 @@ use vocabulary::{Action, Epoch, InstanceId, NodeId, Refusal, SnapshotName, Volum
 /// A state that a provider is to be in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wish {
-    /// The holder has no right to the volume and no live session with it (R3).
+    /// Nobody has a right to the volume or a live session with it (R3); it is taken from the holder only.
     Revoked {
         volume: VolumeId,
         /// Who must not have it, by the name that the provider knows.

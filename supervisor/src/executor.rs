@@ -167,9 +167,13 @@ impl<O: Outside> Executor<O> {
         check: Check,
     ) -> impl Future<Output = (Check, Finding)> + Send + use<O> {
         let provider = self.provider(state, check.provider());
+        let described = crate::initiators::described(state, &check);
         async move {
             let finding = match provider {
-                Ok(provider) => provisioning::check(&provider, &check, Instant::now() + CHECK_MAX).await,
+                Ok(provider) => {
+                    provisioning::check_against(&provider, &check, &described, Instant::now() + CHECK_MAX)
+                        .await
+                }
                 Err(refusal) => Finding::CannotTell(refusal.to_string()),
             };
             (check, finding)

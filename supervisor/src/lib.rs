@@ -19,6 +19,7 @@ pub mod files;
 pub mod flight;
 pub mod ingest;
 pub mod init;
+mod initiators;
 pub mod metrics;
 pub mod notify;
 pub mod outside;

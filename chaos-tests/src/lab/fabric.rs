@@ -215,6 +215,8 @@ impl Fabric {
 
 async fn make_ports(dir: &Path) -> Result<(), DemoError> {
     vsctl(dir, &["add-br", "sw0", "--", "set", "bridge", "sw0", "datapath_type=netdev"]).await?;
+    // Members block a closed port over OpenFlow; without that it would be no proof.
+    vsctl(dir, &["set-controller", "sw0", &format!("ptcp:6653:{}", at::SWITCH)]).await?;
     for (name, vlan) in [("inf", VLAN_INFRA), ("ten", VLAN_TENANT)] {
         let tag = format!("tag={vlan}");
         vsctl(dir, &["add-port", "sw0", name, &tag, "--", "set", "interface", name, "type=internal"]).await?;

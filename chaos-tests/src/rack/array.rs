@@ -116,7 +116,12 @@ impl Array {
             self.volumes.get(id).ok_or_else(|| DeviceError::NotFound { what: format!("volume {id}") })?;
         let mut sessions: Vec<String> = volume.sessions.values().map(|(name, _)| name.clone()).collect();
         sessions.dedup();
-        Ok(VolumeState { holders: volume.rights.keys().cloned().collect(), sessions, newest: volume.newest })
+        Ok(VolumeState {
+            holders: volume.rights.keys().cloned().collect(),
+            sessions,
+            newest: volume.newest,
+            unprovable: None,
+        })
     }
 
     /// Changes a volume's access list. Returns the sessions that were dropped by it; with `keep_sessions`, as on

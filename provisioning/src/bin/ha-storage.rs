@@ -60,6 +60,11 @@ async fn main() -> Result<()> {
 async fn check(config: &Config) -> Result<()> {
     storage::check(config).context("read the files that the configuration names")?;
     let targets = Tgt::new(config).targets().await.context("ask tgtd")?;
+    for doubt in
+        storage::check_exports(config, &targets).context("compare the volumes with tgtd's targets")?
+    {
+        writeln!(std::io::stderr(), "warning: {doubt}")?;
+    }
     let snapshots = storage::check_snapshots(config).await.context("ask snapshot_program")?;
     let (volumes, initiators) = (config.volumes.len(), config.initiators.len());
     let snapshots =

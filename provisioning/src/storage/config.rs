@@ -3,6 +3,7 @@
 //! Why it exists: what an administrator writes is parsed once, here, and refused with the place and the reason.
 //! What it never does: it holds or shows no secret; those are in files of their own that nobody else may read.
 
+use super::disk::Disks;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -152,6 +153,21 @@ impl Config {
     /// Whether there is something behind every volume.
     pub(super) fn check_backings(&self) -> Result<(), ConfigError> {
         self.volumes.iter().try_for_each(|volume| open(&volume.backing).map(drop))
+    }
+
+    /// Refuses two volumes on one disk. A backing that cannot be resolved yet is compared when it is used.
+    pub(super) fn check_overlaps(&self) -> Result<(), ConfigError> {
+        let mut disks = Disks::default();
+        for (at, one) in self.volumes.iter().enumerate() {
+            let mut later = self.volumes.iter().skip(at + 1);
+            if let Some(other) = later.find(|other| disks.overlap(&one.backing, &other.backing) == Ok(true)) {
+                return Err(ConfigError::Value(format!(
+                    "volumes {} ({:?}) and {} ({:?}) are the same disk or overlap; remove one [[volume]]",
+                    one.name, one.backing, other.name, other.backing
+                )));
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn initiator(&self, name: &str) -> Option<&Initiator> {

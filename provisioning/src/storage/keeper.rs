@@ -10,11 +10,13 @@
 //! What it never does: it binds nobody but the recorded holder, and to no target but the recorded one.
 
 use super::config::{Config, ConfigError, Initiator, VolumeConfig};
+use super::disk::Disks;
 use super::record::{Generation, Record, RecordError, Store};
 use super::show::Target;
 use super::snapshots::{SnapshotError, Snapshots};
 use super::tgt::{LUN, Tgt, TgtError};
 use crate::rack::{Conflict, NotThere, SnapshotChange, SnapshotState, VolumeChange, VolumeState};
+use std::path::Path;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -108,11 +110,11 @@ impl Keeper {
 
     /// Makes tgt agree for every volume; what went wrong with each.
     pub async fn tend(&self) -> Vec<KeeperError> {
-        let mut errors = vec![];
+        let (mut errors, mut disks) = (vec![], Disks::default());
         for volume in &self.config.volumes {
             // Locked for each anew: a member waits for one volume, not for all.
             let store = self.store.lock().await;
-            match self.agree(&store, volume).await {
+            match self.agree(&store, volume, &mut disks).await {
                 Ok(_) => {}
                 // It would say no more of the others.
                 Err(error @ KeeperError::Silent(_)) => return vec![error],
@@ -122,6 +124,11 @@ impl Keeper {
         errors
     }
 
+    /// Who may be given volumes.
+    pub fn initiators(&self) -> Vec<&str> {
+        self.config.initiators.iter().map(|initiator| initiator.name.as_str()).collect()
+    }
+
     /// What tgt says of a volume, once it agrees.
     ///
     /// # Errors
@@ -129,7 +136,7 @@ impl Keeper {
     pub async fn look(&self, name: &str) -> Result<VolumeState, ChangeError> {
         let volume = self.volume(name)?;
         let store = self.store.lock().await;
-        self.agree(&store, volume).await.map_err(ChangeError::Unknown)
+        self.agree(&store, volume, &mut Disks::default()).await.map_err(ChangeError::Unknown)
     }
 
     /// Writes the wish down, then makes tgt agree with it.
@@ -143,7 +150,7 @@ impl Keeper {
         let next = self.wish(store.read(&volume.name).map_err(unknown)?, change)?;
         // Also if nothing is new: the last time may have failed after the file was in place, before it was on the disk.
         store.keep(&volume.name, &next).map_err(unknown)?;
-        self.agree(&store, volume).await.map(drop).map_err(ChangeError::Unknown)
+        self.agree(&store, volume, &mut Disks::default()).await.map(drop).map_err(ChangeError::Unknown)
     }
 
     /// The snapshots of a volume, as the program lists them.
@@ -238,7 +245,7 @@ impl Keeper {
             (None, _) => {}
         }
         store.keep(&volume.name, &record).map_err(unknown)?;
-        self.agree(&store, volume).await.map(drop).map_err(ChangeError::Unknown)
+        self.agree(&store, volume, &mut Disks::default()).await.map(drop).map_err(ChangeError::Unknown)
     }
 
     fn program(&self) -> Result<&Snapshots, ChangeError> {
@@ -272,15 +279,20 @@ impl Keeper {
     }
 
     /// One step at a time, each followed by a new reading, until there is nothing to do: what that reading says.
-    async fn agree(&self, store: &Store, volume: &VolumeConfig) -> Result<VolumeState, KeeperError> {
+    async fn agree(
+        &self,
+        store: &Store,
+        volume: &VolumeConfig,
+        disks: &mut Disks,
+    ) -> Result<VolumeState, KeeperError> {
         let end = Instant::now() + AGREE_MAX;
         let mut last = None;
         loop {
             let record = store.read(&volume.name).map_err(KeeperError::Record)?;
             let targets = self.tgt.targets().await.map_err(KeeperError::Silent)?;
             let target = targets.iter().find(|target| target.name == volume.target);
-            let Some(step) = self.step(volume, &record, &targets, target)? else {
-                return Ok(state(&record, target));
+            let Some(step) = self.step(volume, &record, &targets, target, disks)? else {
+                return Ok(state(&record, target, alone(volume, &targets, disks)?));
             };
             if Instant::now() >= end {
                 return Err(KeeperError::Late { volume: volume.name.clone(), next: step.to_string() });
@@ -308,10 +320,11 @@ impl Keeper {
         record: &Record,
         targets: &[Target],
         target: Option<&Target>,
+        disks: &mut Disks,
     ) -> Result<Option<Step>, KeeperError> {
         let holder = record.holder.as_deref();
         let Some(target) = target else {
-            alone(volume, targets)?;
+            alone(volume, targets, disks)?;
             return Ok(holder.map(|_| Step::MakeTarget));
         };
         let owner = holder.filter(|_| record.target == Generation::Current(target.tid));
@@ -319,7 +332,7 @@ impl Keeper {
             return Ok(Some(step));
         }
         let Some(owner) = owner else { return Ok(Some(Step::DeleteTarget(target.tid))) };
-        alone(volume, targets)?;
+        alone(volume, targets, disks)?;
         match self.config.initiator(owner) {
             Some(initiator) => furnish(volume, target, initiator),
             None => Err(KeeperError::Unknown { volume: volume.name.clone(), holder: owner.to_owned() }),
@@ -378,26 +391,55 @@ fn newer(record: Record, token: LogIndex) -> Result<Record, ChangeError> {
 }
 
 /// What a reading says. Sessions are named as often as they are.
-fn state(record: &Record, target: Option<&Target>) -> VolumeState {
+fn state(record: &Record, target: Option<&Target>, unprovable: Option<String>) -> VolumeState {
     let (holders, sessions) = match target {
         Some(target) => (target.rules.clone(), target.sessions.iter().map(|s| s.initiator.clone()).collect()),
         None => (vec![], vec![]),
     };
-    VolumeState { holders, sessions, newest: record.newest }
+    VolumeState { holders, sessions, newest: record.newest, unprovable }
 }
 
-/// Refuses a volume whose backing is offered a second time, for instance by the target that it had in an older configuration.
-fn alone(volume: &VolumeConfig, targets: &[Target]) -> Result<(), KeeperError> {
-    let luns = targets.iter().flat_map(|target| target.luns.iter().map(move |lun| (target, lun)));
-    let mut others = luns.filter(|(target, lun)| (&target.name, lun.number) != (&volume.target, LUN));
-    match others.find(|(_, lun)| volume.backing.to_str() == Some(&lun.path)) {
-        None => Ok(()),
-        Some((target, _)) => Err(KeeperError::OtherTarget {
-            volume: volume.name.clone(),
-            target: target.name.clone(),
-            tid: target.tid,
-        }),
+/// Compares every volume with all that tgt exports; for each of which a revoke could not be proven, why.
+///
+/// # Errors
+/// [`KeeperError::OtherTarget`] if a volume is exported a second time.
+pub fn check_exports(config: &Config, targets: &[Target]) -> Result<Vec<String>, KeeperError> {
+    let (mut disks, mut doubts) = (Disks::default(), vec![]);
+    for volume in &config.volumes {
+        doubts
+            .extend(alone(volume, targets, &mut disks)?.map(|why| format!("volume {}: {why}", volume.name)));
     }
+    Ok(doubts)
+}
+
+/// Refuses a volume whose disk is exported a second time, under whatever name. Returns why that cannot be ruled out, if so:
+/// tgtd keeps a disk open after its name is gone.
+fn alone(
+    volume: &VolumeConfig,
+    targets: &[Target],
+    disks: &mut Disks,
+) -> Result<Option<String>, KeeperError> {
+    let luns = targets.iter().flat_map(|target| target.luns.iter().map(move |lun| (target, lun)));
+    let others = luns.filter(|(target, lun)| (&target.name, lun.number) != (&volume.target, LUN));
+    let mut doubt = None;
+    for (Target { name, tid, .. }, lun) in others.filter(|(_, lun)| lun.is_local()) {
+        match disks.overlap(&volume.backing, Path::new(&lun.path)) {
+            Ok(false) => {}
+            Ok(true) => {
+                return Err(KeeperError::OtherTarget {
+                    volume: volume.name.clone(),
+                    target: name.clone(),
+                    tid: *tid,
+                });
+            }
+            Err(why) => {
+                doubt = Some(format!(
+                    "{name} (target {tid}) may export the same disk: {why}; let ha-storage see that path, or delete the target"
+                ));
+            }
+        }
+    }
+    Ok(doubt)
 }
 
 /// The next step to rid a target of everybody but its owner: first nobody can log in any more, then nobody is logged in.

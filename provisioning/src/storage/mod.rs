@@ -6,6 +6,7 @@
 //! What it never does: it gives no right before the wish for it is on disk, and answers no question from memory.
 
 mod config;
+mod disk;
 mod keeper;
 mod record;
 mod serve;
@@ -14,7 +15,7 @@ mod snapshots;
 mod tgt;
 
 pub use config::{Config, ConfigError, Initiator, VolumeConfig};
-pub use keeper::{ChangeError, Keeper, KeeperError};
+pub use keeper::{ChangeError, Keeper, KeeperError, check_exports};
 pub use record::RecordError;
 pub use serve::{ServeError, check, serve};
 pub use snapshots::{SnapshotError, check_snapshots};

@@ -70,6 +70,7 @@ pub fn check(config: &Config) -> Result<(), ServeError> {
 fn prepare(config: &Config) -> Result<(Zeroizing<String>, Option<TlsAcceptor>), ServeError> {
     let token = config.token().map_err(ServeError::Config)?;
     config.check_secrets().map_err(ServeError::Config)?;
+    config.check_overlaps().map_err(ServeError::Config)?;
     Ok((token, acceptor(config)?))
 }
 
@@ -188,6 +189,7 @@ fn router(api: Api) -> Router {
     Router::new()
         .route("/v1/volumes/{name}", get(look).put(change))
         .route("/v1/snapshots/{name}", get(look_at_snapshots).put(make_snapshot))
+        .route("/v1/config/initiators", get(initiators))
         .layer(middleware::from_fn_with_state(api.clone(), admit))
         .layer(DefaultBodyLimit::max(BODY_MAX))
         .with_state(api)
@@ -198,8 +200,13 @@ async fn admit(State(api): State<Api>, request: Request, next: Next) -> Response
     let shown = shown.and_then(|value| value.strip_prefix("Bearer ")).unwrap_or_default();
     match bool::from(shown.as_bytes().ct_eq(api.token.as_bytes())) {
         true => next.run(request).await,
-        false => StatusCode::UNAUTHORIZED.into_response(),
+        false => (StatusCode::UNAUTHORIZED, "wrong or missing token; send the content of `token_file`\n")
+            .into_response(),
     }
+}
+
+async fn initiators(State(api): State<Api>) -> Response {
+    Json(api.keeper.initiators()).into_response()
 }
 
 async fn look(State(api): State<Api>, Path(name): Path<String>) -> Result<Response, Refused> {

@@ -41,6 +41,15 @@ pub struct Lun {
     /// Device or file behind it; tgt says `None` for its controller.
     pub path: String,
     pub serial: String,
+    /// tgt's backing store type.
+    pub store: String,
+}
+
+impl Lun {
+    /// Whether `path` names a file or device of this host.
+    pub fn is_local(&self) -> bool {
+        self.path != "None" && !["null", "rbd", "glfs", "sheepdog"].contains(&self.store.as_str())
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -171,6 +180,10 @@ fn add_lun(luns: &mut Vec<Lun>, depth: usize, text: &str) -> Option<()> {
         }
         (12, ("Backing store path", path)) => {
             luns.last_mut()?.path = path.to_owned();
+            Some(())
+        }
+        (12, ("Backing store type", store)) => {
+            luns.last_mut()?.store = store.to_owned();
             Some(())
         }
         (12, ("SCSI SN", serial)) => {

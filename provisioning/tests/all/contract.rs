@@ -4,6 +4,8 @@
 //! lease ends; each row for each kind of change.
 //! Why it exists: a new provider adds a device here and inherits every row.
 
+mod sites;
+
 use crate::device::{Device, Face, Script, cloud};
 use crate::{Always, is_done};
 use provisioning::{Backend, Provider, Stage, Us, Wish, carry_out, check};

@@ -11,6 +11,7 @@
 mod api;
 mod boot;
 mod daemon;
+mod initiators;
 mod real {
     mod firmware;
 }

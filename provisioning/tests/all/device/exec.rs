@@ -46,7 +46,7 @@ fn manners(script: Script) -> String {
     };
     let accepted = "echo '{\"accepted\":{}}'";
     match script {
-        Script::Obey | Script::KeepSessions | Script::HeldByOther | Script::NoLink => {
+        Script::Obey | Script::KeepSessions | Script::HeldByOther | Script::NoLink | Script::SecondName => {
             case("look", &format!("obey; {accepted}"))
         }
         Script::SeenToken(newest) => {
@@ -59,6 +59,12 @@ fn manners(script: Script) -> String {
                 &format!("if [ \"$token\" -lt {} ]; then {old}; else obey; {accepted}; fi", newest.0),
             )
         }
+        Script::CannotProve => r#"case $op in
+            look) echo '{"holds":true,"reading":"gone","unprovable":"no sessions are shown to token"}' ;;
+            act) echo '{"accepted":{}}' ;;
+            check) echo '{"finding":"unprovable","text":"no sessions are shown to token"}' ;;
+            esac"#
+            .to_owned(),
         Script::HangOnChange => case("look", "hang"),
         Script::HangOnLook => case("hang", "obey"),
         Script::ObeyAndDropTheConnection => case("look", "obey; kill -9 $$"),

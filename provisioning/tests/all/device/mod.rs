@@ -2,6 +2,7 @@
 
 pub(crate) mod cloud;
 mod exec;
+mod openflow;
 mod ovsdb;
 
 use axum::body::Body;
@@ -57,6 +58,10 @@ pub(crate) enum Script {
     NoLink,
     HeldByOther,
     KeepSessions,
+    /// The node has a session under another name, too.
+    SecondName,
+    /// It obeys, and cannot see every way by which the node may still get through.
+    CannotProve,
     /// A switch that never takes over what its database says.
     NeverApply,
     /// A database in which others write, too.
@@ -195,7 +200,9 @@ async fn answer(
     let body = axum::body::to_bytes(request.into_body(), 65_536).await.unwrap().to_vec();
     seen.lock().unwrap().changes += 1;
     match script {
-        Script::Obey | Script::KeepSessions | Script::NoLink => done(&seen, path, body),
+        Script::Obey | Script::KeepSessions | Script::NoLink | Script::SecondName | Script::CannotProve => {
+            done(&seen, path, body)
+        }
         Script::SeenToken(newest) if token(&path, &body) < newest => {
             return (StatusCode::CONFLICT, Json(Conflict::TokenTooOld { newest })).into_response();
         }
@@ -270,6 +277,8 @@ async fn look(script: Script, seen: &Mutex<Seen>, path: &str) -> Response {
         Some(("volumes", volume)) => Json(volume_state(script, volume, change)).into_response(),
         Some(("snapshots", "v1" | "v2")) => Json(snapshot_state(change)).into_response(),
         Some(("ports", port)) => Json(port_state(script, port, change)).into_response(),
+        // As an older `ha-storage`.
+        Some(("config", _)) => StatusCode::NOT_FOUND.into_response(),
         Some(("images", image)) => Json(ImageState { image: image.to_owned() }).into_response(),
         Some(("boot", "n1")) => Json(boot_state(change)).into_response(),
         other => panic!("{other:?}"),
@@ -290,6 +299,9 @@ fn volume_state(script: Script, volume: &str, change: Option<&Vec<u8>>) -> Volum
         ("v2", Some(VolumeChange::Attach { initiator, .. })) => state.holders = vec![initiator],
         other => panic!("{other:?}"),
     }
+    state.newest = change.map_or(LogIndex(0), |body| token("/v1/volumes/", body));
+    state.sessions.extend(matches!(script, Script::SecondName).then(|| "iqn.firmware".to_owned()));
+    state.unprovable = matches!(script, Script::CannotProve).then(|| "an unknown export".to_owned());
     state
 }
 
@@ -307,7 +319,7 @@ fn port_state(script: Script, port: &str, change: Option<&Vec<u8>>) -> PortState
         other => panic!("{other:?}"),
     };
     let link = matches!(script, Script::NoLink).then_some(Link::Down);
-    PortState { setting, newest: LogIndex(0), link }
+    PortState { setting, newest: change.map_or(LogIndex(0), |body| token("/v1/ports/", body)), link }
 }
 
 fn boot_state(change: Option<&Vec<u8>>) -> BootState {

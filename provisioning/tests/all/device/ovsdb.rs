@@ -10,6 +10,8 @@ use tokio::net::{TcpListener, TcpStream};
 #[derive(Default)]
 struct Database {
     ports: BTreeMap<String, Value>,
+    /// The TCP port of its OpenFlow listener.
+    openflow: u16,
     next_cfg: i64,
     cur_cfg: i64,
     late: Option<(usize, String, Value)>,
@@ -21,11 +23,14 @@ pub(super) async fn serve(listener: TcpListener, script: Script, seen: Arc<Mutex
             Script::SeenToken(newest) => json!([["ha-token", newest.0.to_string()], ["owner", "somebody"]]),
             _ => json!([["owner", "somebody"]]),
         };
-        json!({ "tag": tag, "trunks": ["set", []], "vlan_mode": "access", "protected": protected,
+        json!({ "_uuid": ["uuid", "p"], "tag": tag, "trunks": ["set", []], "vlan_mode": "access", "protected": protected,
             "external_ids": ["map", ids], "interfaces": ["uuid", "5e2d851a-7b21-4434-b118-a064740af5a7"] })
     };
     let ports = [("sw1/3".to_owned(), port(7, false)), ("sw1/4".to_owned(), port(4000, true))].into();
-    let database = Arc::new(Mutex::new(Database { ports, ..Database::default() }));
+    let bridge = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let openflow = bridge.local_addr().unwrap().port();
+    tokio::spawn(super::openflow::serve(bridge));
+    let database = Arc::new(Mutex::new(Database { ports, openflow, ..Database::default() }));
     while let Ok((stream, _)) = listener.accept().await {
         tokio::spawn(talk(stream, script, Arc::clone(&seen), Arc::clone(&database)));
     }
@@ -104,7 +109,15 @@ impl Database {
                 self.grow_later();
                 json!({ "rows": self.ports.get(&name).into_iter().collect::<Vec<_>>() })
             }
-            ("select", "Interface") => json!({ "rows": [{ "name": "eth3", "link_state": "up" }] }),
+            ("select", "Interface") => {
+                json!({ "rows": [{ "name": "eth3", "link_state": "up", "ofport": 1 }] })
+            }
+            ("select", "Bridge") => json!({ "rows": [{ "name": "sw1", "datapath_id": "0000000000000009",
+                "controller": ["uuid", "c"], "fail_mode": ["set", []] }] }),
+            ("select", "Controller") if matches!(script, Script::CannotProve) => json!({ "rows": [] }),
+            ("select", "Controller") => {
+                json!({ "rows": [{ "_uuid": ["uuid", "c"], "target": format!("ptcp:{}", self.openflow) }] })
+            }
             ("select", "Open_vSwitch") => {
                 json!({ "rows": [{ "next_cfg": self.next_cfg, "cur_cfg": self.cur_cfg }] })
             }

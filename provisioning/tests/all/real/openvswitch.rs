@@ -2,7 +2,7 @@
 
 use crate::own_address::own_address;
 use crate::{Always, PATIENCE, done};
-use provisioning::{Backend, Us, carry_out};
+use provisioning::{Backend, Us, carry_out, check};
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;
@@ -11,12 +11,15 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 use tempfile::TempDir;
 use tokio::time::Instant;
-use vocabulary::{Action, Effect, LogIndex, Outcome, OvsdbTls, PlanId, ProviderKind, Refusal, Sealed};
+use vocabulary::{
+    Action, Check, Effect, Finding, LogIndex, Outcome, OvsdbTls, PlanId, ProviderKind, Refusal, Sealed, Seen,
+    SwitchPort,
+};
 
 const PARK: u16 = 4000;
 
 /// A switch of our own: database and daemon end with it.
-struct Switch {
+pub(super) struct Switch {
     directory: TempDir,
     children: Vec<Child>,
     tcp: SocketAddr,
@@ -25,10 +28,17 @@ struct Switch {
 
 impl Switch {
     /// A switch `sw0` with the ports `p1`, `p2` and the LAG `lag1` of two links.
-    fn start() -> Switch {
+    pub(super) fn start() -> Switch {
+        Switch::start_with(false)
+    }
+
+    /// Keys take seconds to make.
+    fn start_with(has_keys: bool) -> Switch {
         let directory = TempDir::new().unwrap();
         let path = |name: &str| directory.path().join(name).display().to_string();
-        make_keys(directory.path());
+        if has_keys {
+            make_keys(directory.path());
+        }
         run("ovsdb-tool", &["create", &path("conf.db"), "/usr/share/openvswitch/vswitch.ovsschema"]);
         let (tcp, ssl) = (own_address(), own_address());
         let server = spawn(
@@ -50,26 +60,47 @@ impl Switch {
         switch.vsctl(&["--no-wait", "init"]);
         let database = format!("unix:{}", switch.path("db.sock"));
         let unixctl = format!("--unixctl={}", switch.path("vs.ctl"));
-        let daemon = spawn(&switch.directory, "ovs-vswitchd", &[&database, &unixctl, "--disable-system"]);
+        let daemon = spawn(
+            &switch.directory,
+            "ovs-vswitchd",
+            &[&database, &unixctl, "--disable-system", "--enable-dummy"],
+        );
         switch.children.push(daemon);
-        // Ports of the type `dummy` would need a special start; patch ports have no device of the host.
-        let mut words = vec!["add-br", "sw0", "--", "set", "bridge", "sw0", "datapath_type=netdev"];
-        for port in ["p1", "p2"] {
-            words.extend(["--", "add-port", "sw0", port, "--", "set", "interface", port, "type=patch"]);
-            words.push(if port == "p1" { "options:peer=x1" } else { "options:peer=x2" });
+        // Dummy ports are switched like any others, and need no device of the host.
+        let mut words = vec!["add-br", "sw0", "--", "set", "bridge", "sw0", "datapath_type=dummy"];
+        words.extend("-- add-port sw0 p1 -- add-port sw0 p2 -- add-bond sw0 lag1 l1 l2".split(' '));
+        for link in ["p1", "p2", "l1", "l2"] {
+            words.extend(["--", "set", "interface", link, "type=dummy"]);
         }
-        words.extend(["--", "add-bond", "sw0", "lag1", "l1", "l2"]);
         words.extend(["--", "set", "port", "p1", "external_ids:owner=somebody"]);
-        // Without --no-wait it returns once the switch has taken the change over; the links of the bond do not exist.
+        // Without --no-wait it returns once the switch has taken the change over.
         switch.vsctl(&words);
+        switch.listen("ptcp", tcp, &[]);
         switch
     }
 
-    fn path(&self, name: &str) -> String {
+    /// Has the bridge listen for OpenFlow on the host of this database address, beside other controllers.
+    fn listen(&self, method: &str, database: SocketAddr, others: &[&str]) {
+        let listener = format!("{method}:6653:{}", database.ip());
+        self.vsctl(&[&["set-controller", "sw0", &listener], others].concat());
+    }
+
+    fn ofctl(&self, verb: &str, words: &[&str]) {
+        run("ovs-ofctl", &[&[verb, &format!("unix:{}", self.path("sw0.mgmt"))], words].concat());
+    }
+
+    /// Whether a frame from this link leaves the switch anywhere, by its own tracing.
+    pub(super) fn forwards(&self, link: &str) -> bool {
+        let flow = format!("in_port={link},dl_src=02:00:00:00:00:01,dl_dst=02:00:00:00:00:02");
+        let trace = run("ovs-appctl", &["-t", &self.path("vs.ctl"), "ofproto/trace", "sw0", &flow]).stdout;
+        !String::from_utf8(trace).unwrap().split_once("Datapath actions: ").unwrap().1.starts_with("drop")
+    }
+
+    pub(super) fn path(&self, name: &str) -> String {
         self.directory.path().join(name).display().to_string()
     }
 
-    fn vsctl(&self, words: &[&str]) -> String {
+    pub(super) fn vsctl(&self, words: &[&str]) -> String {
         let database = format!("--db=unix:{}", self.path("db.sock"));
         let words: Vec<&str> = ["--timeout=50", &database].into_iter().chain(words.iter().copied()).collect();
         String::from_utf8(run("ovs-vsctl", &words).stdout).unwrap()
@@ -88,7 +119,7 @@ impl Switch {
         let words = ["-t", &self.path("vs.ctl"), "ofproto/trace", "sw0", &flow];
         let trace = String::from_utf8(run("ovs-appctl", &words).stdout).unwrap();
         assert!(trace.contains("bridge(\"sw0\")"), "{trace}");
-        !trace.contains("dropping VLAN") && !trace.contains("drop,")
+        !trace.contains("Datapath actions: drop")
     }
 
     fn wait_for(&self, path: &Path) {
@@ -159,11 +190,11 @@ fn run(program: &str, words: &[&str]) -> Output {
     output
 }
 
-fn close(port: &str) -> Action {
+pub(super) fn close(port: &str) -> Action {
     Action::ClosePort { node: "n1".parse().unwrap(), provider: "sw".parse().unwrap(), port: port.to_owned() }
 }
 
-fn open(port: &str, vlan: u16) -> Action {
+pub(super) fn open(port: &str, vlan: u16) -> Action {
     let (node, provider) = ("n2".parse().unwrap(), "sw".parse().unwrap());
     Action::OpenPort { node, provider, port: port.to_owned(), vlan, tagged: BTreeSet::new(), mac: None }
 }
@@ -179,7 +210,7 @@ async fn ports_are_parked_and_opened_and_the_switch_says_so_itself() {
     let backend = switch.plain();
     let parked = done(carry(&backend, &close("p1"), 7).await);
     assert!(parked.starts_with("vlan 4000, isolated, link p1"), "{parked}");
-    assert_eq!(switch.port("p1"), "4000 access true {ha-token=\"7\", owner=somebody}");
+    assert_eq!(switch.port("p1"), "4000 access true {ha-openflow=used, ha-token=\"7\", owner=somebody}");
     assert_eq!(done(carry(&backend, &close("p1"), 7).await), parked, "again changes nothing");
     let opened = done(carry(&backend, &open("p2", 100), 8).await);
     assert!(opened.starts_with("vlan 100, link p2"), "{opened}");
@@ -205,7 +236,7 @@ async fn a_port_passes_its_tagged_networks_and_no_other() {
     };
     let opened = done(carry(&backend, &trunk(&[200, 300]), 7).await);
     assert!(opened.starts_with("vlan 100 +200 +300, native-untagged, link p2"), "{opened}");
-    assert_eq!(done(carry(&backend, &trunk(&[200, 300]), 8).await), opened, "again changes nothing");
+    assert_eq!(done(carry(&backend, &trunk(&[200, 300]), 7).await), opened, "again changes nothing");
     assert_eq!([0, 100, 200, 300, 400].map(|vlan| switch.passes(vlan)), [true, true, true, true, false]);
     let fewer = done(carry(&backend, &trunk(&[300]), 9).await);
     assert!(fewer.starts_with("vlan 100 +300, native-untagged"), "{fewer}");
@@ -226,7 +257,11 @@ async fn a_port_passes_its_tagged_networks_and_no_other() {
 
 #[tokio::test]
 async fn over_tls_only_the_right_authority_will_do() {
-    let switch = Switch::start();
+    let switch = Switch::start_with(true);
+    let [key, certificate, ca] =
+        ["switch-privkey.pem", "switch-cert.pem", "pki/switchca/cacert.pem"].map(|it| switch.path(it));
+    switch.vsctl(&["set-ssl", &key, &certificate, &ca]);
+    switch.listen("pssl", switch.ssl, &[]);
     let reading = done(carry(&switch.encrypted("pki/switchca/cacert.pem"), &close("p1"), 7).await);
     assert!(reading.starts_with("vlan 4000"), "{reading}");
     let wrong = carry(&switch.encrypted("pki/controllerca/cacert.pem"), &close("p2"), 8).await;
@@ -246,4 +281,72 @@ async fn a_switch_whose_daemon_is_dead_has_closed_nothing() {
     let outcome = carry_out(&switch.plain(), &effect, None, &Always, deadline).await;
     let Outcome::Unknown(why) = outcome else { panic!("{outcome:?}") };
     assert!(why.to_string().contains("not yet taken over by the switch"), "{why}");
+}
+
+async fn found(switch: &Switch, port: &str) -> Finding {
+    let port = SwitchPort { provider: "sw".parse().unwrap(), port: port.to_owned() };
+    check(&switch.plain(), &Check::Port(port), Instant::now() + PATIENCE).await
+}
+
+/// The port is unprovable for this reason, beforehand and when it is closed.
+async fn only_asked(switch: &Switch, port: &str, why: &str) {
+    let finding = found(switch, port).await;
+    assert!(matches!(&finding, Finding::Unprovable(it) if it.contains(why)), "{finding:?}");
+    let outcome = carry(&switch.plain(), &close(port), 7).await;
+    assert!(matches!(&outcome, Outcome::Done(Seen::Asked(it)) if it.contains(why)), "{outcome:?}");
+}
+
+#[tokio::test]
+async fn neither_a_flow_nor_a_trunk_passes_a_port_that_reads_closed() {
+    let switch = Switch::start();
+    let backend = switch.plain();
+    assert_eq!(found(&switch, "p1").await, Finding::Fine);
+    done(carry(&backend, &close("p1"), 7).await);
+    assert!(!switch.forwards("p1"), "p2 carries every VLAN");
+    for (from, to) in [("p1", "p2"), ("p2", "p1"), ("l1", "p2"), ("l2", "p2")] {
+        switch.ofctl("add-flow", &[&format!("priority=100,in_port={from},actions=output:{to}")]);
+    }
+    assert_eq!(["p1", "p2", "l1", "l2"].map(|link| switch.forwards(link)), [false, false, true, true]);
+    done(carry(&backend, &close("lag1"), 8).await);
+    assert_eq!(["p1", "l1", "l2"].map(|link| switch.forwards(link)), [false; 3]);
+    // The database still says closed.
+    switch.ofctl("mod-port", &["p1", "receive"]);
+    assert!(switch.forwards("p1"));
+    done(carry(&backend, &close("p1"), 7).await);
+    assert!(!switch.forwards("p1"));
+    done(carry(&backend, &open("p1", 100), 9).await);
+    assert!(switch.forwards("p1") && switch.forwards("p2"));
+}
+
+#[tokio::test]
+async fn without_openflow_a_parked_port_is_no_proof_and_a_blocked_one_is_not_opened() {
+    let switch = Switch::start();
+    let backend = switch.plain();
+    done(carry(&backend, &close("lag1"), 5).await);
+    switch.vsctl(&["set", "bridge", "sw0", "protocols=OpenFlow10"]);
+    only_asked(&switch, "p1", "does not speak OpenFlow 1.3").await;
+    switch.vsctl(&["del-controller", "sw0"]);
+    only_asked(&switch, "p1", "ovs-vsctl set-controller sw0 ptcp:6653:127.").await;
+    assert!(switch.forwards("p1"), "p2 carries the park VLAN");
+    done(carry(&backend, &open("p1", 100), 8).await);
+    assert!(matches!(found(&switch, "lag1").await, Finding::Faulty(_)));
+    assert!(matches!(
+        carry(&backend, &open("lag1", 100), 9).await,
+        Outcome::Refused(Refusal::Unreachable(_))
+    ));
+}
+
+#[tokio::test]
+async fn a_block_that_a_controller_or_a_missing_link_could_undo_is_no_proof() {
+    let switch = Switch::start();
+    switch.vsctl(&["set", "interface", "l2", "type=missing"]);
+    only_asked(&switch, "lag1", "has no device").await;
+    switch.listen("ptcp", switch.tcp, &[&format!("unix:{}", switch.path("controller"))]);
+    switch.ofctl("add-flow", &["priority=100,in_port=p1,actions=output:p2"]);
+    assert!(switch.forwards("p1"));
+    only_asked(&switch, "p1", "has a controller").await;
+    assert!(!switch.forwards("p1"), "it is blocked all the same");
+    switch.listen("ptcp", switch.tcp, &[]);
+    switch.vsctl(&["set-fail-mode", "sw0", "secure"]);
+    only_asked(&switch, "p2", "fail_mode=secure").await;
 }

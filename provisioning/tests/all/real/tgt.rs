@@ -1,5 +1,8 @@
 //! The `iscsi` provider against the real tgt: `tgtd`, the real `ha-storage` over HTTPS, and initiators that log in and write.
 
+mod exec_example;
+mod proofs;
+
 use crate::own_address::own_address;
 use crate::{Always, PATIENCE, done};
 use nix::sys::signal::{Signal, kill};
@@ -495,7 +498,9 @@ async fn killed_between_any_two_steps_the_daemon_goes_on() {
             assert!(rules.is_empty() || accounts.len() == 1, "before change {kills}: a name is not enough");
             host.start_daemon();
             wait_for("tgt agrees", || host.rights().0 == host.holder());
-            done(host.carry(&revoke(), &was, token + 2).await);
+            if host.holder().is_empty() {
+                done(host.carry(&revoke(), &was, token + 2).await);
+            }
             done(host.carry(&attach(), &is, token + 3).await);
         }
         let (_, why) = writer.end();
@@ -517,8 +522,8 @@ async fn what_somebody_else_lets_in_is_put_out() {
     let tid = host.target().unwrap().tid.to_string();
     for (kind, who) in [("--initiator-name", N3), ("--initiator-address", "ALL")] {
         host.tgtadm(&["--mode", "target", "--op", "bind", "--tid", &tid, kind, who]).unwrap();
-        // With `ALL` nobody's right is gone, whatever names there are.
-        done(host.carry(&revoke(), N3, 6).await);
+        // Every look makes tgt agree first.
+        assert!(matches!(host.carry(&revoke(), N3, 6).await, Outcome::Refused(Refusal::HeldByOther(_))));
         assert_eq!(host.rights().0, [N1], "{who}");
     }
     host.tgtadm(&["--mode", "account", "--op", "unbind", "--tid", &tid, "--user", "n1"]).unwrap();

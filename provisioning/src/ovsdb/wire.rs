@@ -1,0 +1,136 @@
+//! OVSDB's transactions and notation (RFC 7047).
+//!
+//! What it never does: read without a bound in bytes and time, or know a table.
+
+use crate::ProviderError;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::{Error, ErrorKind};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, timeout_at};
+use vocabulary::Refusal;
+
+/// Largest answer that is read, in bytes. One port with its links has a few hundred.
+const ANSWER_MAX: usize = 256 * 1024;
+
+/// A set (§5.1): an atom stands for a set of one.
+pub(super) fn set(value: &Value) -> Option<Vec<&Value>> {
+    match value.as_array().map(Vec::as_slice) {
+        Some([kind, items]) if kind == "set" => Some(items.as_array()?.iter().collect()),
+        Some([kind, _]) if kind == "uuid" => Some(vec![value]),
+        Some(_) => None,
+        None => Some(vec![value]),
+    }
+}
+
+/// A map of texts (§5.1).
+pub(super) fn map(value: &Value) -> Option<BTreeMap<String, String>> {
+    let [kind, pairs] = value.as_array()?.as_slice() else { return None };
+    let pair = |pair: &Value| match pair.as_array()?.as_slice() {
+        [key, value] => Some((key.as_str()?.to_owned(), value.as_str()?.to_owned())),
+        _ => None,
+    };
+    (kind == "map").then(|| pairs.as_array()?.iter().map(pair).collect())?
+}
+
+pub(super) fn uuid(value: &Value) -> Option<String> {
+    match value.as_array()?.as_slice() {
+        [kind, uuid] if kind == "uuid" => Some(uuid.as_str()?.to_owned()),
+        _ => None,
+    }
+}
+
+pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// One connection, for one look or one change.
+pub(super) struct Wire {
+    stream: Box<dyn Stream>,
+    read: Vec<u8>,
+    id: u64,
+    deadline: Instant,
+}
+
+impl Wire {
+    pub(super) fn new(stream: Box<dyn Stream>, deadline: Instant) -> Wire {
+        Wire { stream, read: vec![], id: 0, deadline }
+    }
+
+    /// One transaction (§4.1.3): the results of its operations, or why it did not happen.
+    pub(super) async fn transact(
+        &mut self,
+        doing: &str,
+        operations: &[Value],
+    ) -> Result<Vec<Value>, ProviderError> {
+        self.id += 1;
+        let mut params = vec![json!("Open_vSwitch")];
+        params.extend_from_slice(operations);
+        let request = json!({ "method": "transact", "params": params, "id": self.id }).to_string();
+        let (deadline, no_answer) = (self.deadline, |source: Option<Error>| ProviderError::NoAnswer {
+            doing: doing.to_owned(),
+            source: source.map(Into::into),
+        });
+        let exchange = async {
+            self.stream.write_all(request.as_bytes()).await?;
+            self.stream.flush().await?;
+            self.answer().await
+        };
+        let answer = match timeout_at(deadline, exchange).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(source)) if source.kind() == ErrorKind::InvalidData => {
+                return Err(ProviderError::Garbled { doing: doing.to_owned(), why: source.to_string() });
+            }
+            Ok(Err(source)) => return Err(no_answer(Some(source))),
+            Err(_) => return Err(no_answer(None)),
+        };
+        let refused = |why: &Value| {
+            let said = |key: &str| why.get(key).and_then(Value::as_str).unwrap_or_default();
+            let text = format!("{} {}", said("error"), said("details"));
+            let why = Refusal::DeviceRefused(text.trim().chars().take(200).collect());
+            ProviderError::Refused { doing: doing.to_owned(), why }
+        };
+        if let Some(error) = answer.get("error").filter(|error| !error.is_null()) {
+            return Err(refused(error));
+        }
+        let garbled = || ProviderError::Garbled { doing: doing.to_owned(), why: "no result".to_owned() };
+        let results = answer.get("result").and_then(Value::as_array).ok_or_else(garbled)?;
+        // A failed operation undoes the whole transaction (§4.1.3); what comes after it is null.
+        match results.iter().find(|result| result.get("error").is_some()) {
+            Some(error) => Err(refused(error)),
+            None => Ok(results.clone()),
+        }
+    }
+
+    /// The answer to the newest request. What the server asks of us meanwhile (`echo`) can wait: connections are short.
+    async fn answer(&mut self) -> Result<Value, Error> {
+        loop {
+            let mut values = serde_json::Deserializer::from_slice(&self.read).into_iter::<Value>();
+            let next = values.next();
+            let used = values.byte_offset();
+            match next {
+                Some(Ok(value)) => {
+                    self.read.drain(..used);
+                    if value.get("id").and_then(Value::as_u64) == Some(self.id)
+                        && value.get("method").is_none()
+                    {
+                        return Ok(value);
+                    }
+                    continue;
+                }
+                Some(Err(error)) if !error.is_eof() => return Err(Error::new(ErrorKind::InvalidData, error)),
+                Some(Err(_)) | None => {}
+            }
+            if self.read.len() > ANSWER_MAX {
+                let why = format!("the answer is longer than {ANSWER_MAX} bytes");
+                return Err(Error::new(ErrorKind::InvalidData, why));
+            }
+            if self.stream.read_buf(&mut self.read).await? == 0 {
+                return Err(Error::from(ErrorKind::UnexpectedEof));
+            }
+        }
+    }
+}
+
+pub(super) fn rows(results: &[Value], index: usize) -> Option<&[Value]> {
+    results.get(index)?.get("rows")?.as_array().map(Vec::as_slice)
+}

@@ -1,0 +1,157 @@
+//! Which bytes a path leads to, from stat(2) and sysfs.
+//!
+//! Why it exists: one disk has many names (links, `/dev/mapper`, loop devices, partitions), and two of them must never be
+//! given to two nodes. What it never does: open a disk, or take a path that it cannot resolve for a different disk.
+
+use nix::sys::stat::{major, minor};
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{Error, ErrorKind};
+use std::ops::Range;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+/// Deepest stack of devices that is followed. A file on LVM on RAID on partitions has five layers.
+const DEPTH_MAX: u32 = 16;
+/// The unit of `start` and `size` in sysfs, in bytes, whatever the disk's own sector is.
+const SECTOR: u64 = 512;
+
+/// Paths resolved so far. Kept for one request or one pass over the volumes: links change.
+#[derive(Default)]
+pub(super) struct Disks(BTreeMap<PathBuf, Disk>);
+
+impl Disks {
+    /// Whether a write through one path can change what is read through the other; an error if nobody can tell.
+    pub(super) fn overlap(&mut self, one: &Path, other: &Path) -> Result<bool, String> {
+        Ok(one == other || self.resolve(one)?.overlaps(&self.resolve(other)?))
+    }
+
+    fn resolve(&mut self, path: &Path) -> Result<Disk, String> {
+        if let Some(disk) = self.0.get(path) {
+            return Ok(disk.clone());
+        }
+        let disk = Disk::at(Path::new("/sys"), path, 0).map_err(|error| format!("{path:?}: {error}"))?;
+        Ok(self.0.entry(path.to_owned()).or_insert(disk).clone())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Medium {
+    File {
+        device: u64,
+        inode: u64,
+    },
+    /// By its world-wide id, which all paths to a SAN disk share, or else by its device number.
+    Block(String),
+}
+
+#[derive(Clone, Debug)]
+struct Disk {
+    medium: Medium,
+    bytes: Range<u64>,
+    /// What a file system, LVM or RAID keeps it on, at places unknown to us. Neighbours there do not overlap.
+    below: Vec<Disk>,
+}
+
+impl Disk {
+    fn at(sys: &Path, path: &Path, depth: u32) -> Result<Disk, Error> {
+        if !path.is_absolute() {
+            return Err(Error::other("not an absolute path"));
+        }
+        let metadata = path.metadata()?;
+        let folder = |device| sys.join(format!("dev/block/{}:{}", major(device), minor(device)));
+        if metadata.file_type().is_block_device() {
+            return Disk::block(sys, &folder(metadata.rdev()), depth);
+        }
+        if !metadata.is_file() {
+            return Err(Error::other("neither a file nor a block device"));
+        }
+        // Not every file system has a block device of its own.
+        let home = Some(folder(metadata.dev())).filter(|home| home.exists());
+        let below = home.iter().map(|home| Disk::block(sys, home, depth)).collect::<Result<_, _>>()?;
+        let medium = Medium::File { device: metadata.dev(), inode: metadata.ino() };
+        Ok(Disk { medium, bytes: 0..u64::MAX, below })
+    }
+
+    fn block(sys: &Path, folder: &Path, depth: u32) -> Result<Disk, Error> {
+        if depth >= DEPTH_MAX {
+            return Err(Error::other(format!("more than {DEPTH_MAX} stacked devices")));
+        }
+        let text = |name: &str| fs::read_to_string(folder.join(name)).map(|text| text.trim().to_owned());
+        let number = |name: &str| text(name)?.parse::<u64>().map_err(Error::other);
+        let sectors = |name: &str| number(name).map(|count| count.saturating_mul(SECTOR));
+        if folder.join("partition").exists() {
+            let whole = Disk::block(sys, &folder.join(".."), depth + 1)?;
+            return Ok(whole.part(sectors("start")?, sectors("size")?));
+        }
+        if folder.join("loop").exists() {
+            match Disk::at(sys, Path::new(&text("loop/backing_file")?), depth + 1) {
+                // Its file has no name here, as with a container's image: the device is all there is to compare.
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                file => return Ok(file?.part(number("loop/offset")?, sectors("size")?)),
+            }
+        }
+        let slaves = fs::read_dir(folder.join("slaves"))?;
+        let below =
+            slaves.map(|slave| Disk::block(sys, &slave?.path(), depth + 1)).collect::<Result<_, _>>()?;
+        // Ids of other forms are made of model names and need not be unique.
+        let is_unique = |id: &String| id.starts_with("naa.") || id.starts_with("eui.");
+        let wwid = ["wwid", "device/wwid"].into_iter().filter_map(|name| text(name).ok()).find(is_unique);
+        Ok(Disk { medium: Medium::Block(wwid.map_or_else(|| text("dev"), Ok)?), bytes: 0..u64::MAX, below })
+    }
+
+    fn part(self, offset: u64, length: u64) -> Disk {
+        let start = self.bytes.start.saturating_add(offset);
+        Disk { bytes: start..start.saturating_add(length), ..self }
+    }
+
+    fn overlaps(&self, other: &Disk) -> bool {
+        self.lies_on(other) || other.lies_on(self)
+    }
+
+    fn lies_on(&self, other: &Disk) -> bool {
+        let meet = self.bytes.start < other.bytes.end && other.bytes.start < self.bytes.end;
+        (self.medium == other.medium && meet) || self.below.iter().any(|below| below.lies_on(other))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn stacked_devices_overlap_and_neighbours_do_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let (sys, image) = (folder.path(), folder.path().join("image"));
+        fs::write(&image, "").unwrap();
+        let device = |name: &str, files: &[(&str, &str)], slave: Option<&str>| {
+            let folder = sys.join(name);
+            fs::create_dir_all(folder.join("slaves")).unwrap();
+            for (file, text) in files.iter().chain(&[("dev", name), ("size", "8")]) {
+                fs::create_dir_all(folder.join(file).parent().unwrap()).unwrap();
+                fs::write(folder.join(file), format!("{text}\n")).unwrap();
+            }
+            slave.inspect(|slave| symlink(sys.join(slave), folder.join("slaves/it")).unwrap());
+            Disk::block(sys, &folder, 0)
+        };
+        let [sda, sdb, sdc, sdd] = [("sda", "naa.1"), ("sdb", "naa.1"), ("sdc", "t10.x"), ("sdd", "t10.x")]
+            .map(|(name, id)| device(name, &[("device/wwid", id)], None).unwrap());
+        let [sda1, sda2] = [("sda/1", "8"), ("sda/2", "16")]
+            .map(|(name, start)| device(name, &[("partition", "1"), ("start", start)], None).unwrap());
+        let [lv0, lv1] = ["dm-0", "dm-1"].map(|name| device(name, &[], Some("sda/2")).unwrap());
+        let file = ("loop/backing_file", image.to_str().unwrap());
+        let [head, middle, tail] = ["0", "2048", "4096"]
+            .map(|offset| device(&format!("loop{offset}"), &[file, ("loop/offset", offset)], None).unwrap());
+        let image = Disk::at(sys, &image, 0).unwrap();
+        for (one, other) in
+            [(&sda, &sdb), (&sda, &sda1), (&lv0, &sda2), (&lv0, &sdb), (&image, &tail), (&head, &middle)]
+        {
+            assert!(one.overlaps(other) && other.overlaps(one), "{one:?} {other:?}");
+        }
+        for (one, other) in [(&sdc, &sdd), (&sda1, &sda2), (&lv0, &lv1), (&lv0, &sda1), (&head, &tail)] {
+            assert!(!one.overlaps(other), "{one:?} {other:?}");
+        }
+        assert!(device("circle", &[], Some("circle")).unwrap_err().to_string().contains("stacked"));
+    }
+}
