@@ -154,10 +154,11 @@ fn counts_as_failed(
             let first = state.plans.get(plan).and_then(|plan| plan.intents.first());
             first.is_some_and(|intent| memory.is_recent(intent.token, now))
         }
-        NodeState::Active { .. } => {
+        NodeState::Spare if record.verdict == Verdict::Unknown => false,
+        NodeState::Active { .. } | NodeState::Spare => {
             matches!(record.verdict, Verdict::Failed(_)) || sights.fell_silent(&record.node.name)
         }
-        NodeState::Spare | NodeState::Reserved { .. } => matches!(record.verdict, Verdict::Failed(_)),
+        NodeState::Reserved { .. } => matches!(record.verdict, Verdict::Failed(_)),
         NodeState::Cleaning { .. } => false,
     }
 }

@@ -4,6 +4,7 @@
 //! those that a failover would ask, in the same words. What it never does: reserve or promise; the next moment may differ.
 
 use crate::concession::Concession;
+use crate::doubt::is_mass_silence;
 use crate::ladder::Rung;
 use crate::memory::{LastPower, Presence};
 use crate::placement::{
@@ -12,7 +13,6 @@ use crate::placement::{
 use crate::plan::Verdict;
 use crate::policy::{After, Mode, Spares};
 use crate::readiness::{Checked, lacks};
-use crate::sights::doubt;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use crate::view::{NodeView, View};
 use crate::waiting::Waiting;
@@ -337,7 +337,7 @@ fn held(
 ) -> Option<Held> {
     let count = |of: &BTreeMap<Domain, u32>| of.get(&domain).copied().unwrap_or(0);
     let (silent, already) = (count(&census.watched_in), count(&census.failed_in));
-    if doubt(&mut None, silent, census.watched, Mono(0)).is_some() {
+    if is_mass_silence(silent, census.watched) {
         return Some(Held::Doubt { silent, watched: census.watched });
     }
     let inside = silent + already;

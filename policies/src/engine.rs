@@ -4,7 +4,8 @@
 mod learn;
 
 use crate::command::{Command, Object, Proposal, Step};
-use crate::judge::judge;
+use crate::doubt::{MassSilence, Tally};
+use crate::judge::{is_settled, judge, without_probe_after};
 use crate::memory::Memory;
 use crate::plan::{Phase, Verdict};
 use crate::planner::{Desk, Wishes, plan};
@@ -47,9 +48,11 @@ pub enum Input {
     /// The kernel of a node was asked.
     Asked {
         node: NodeId,
-        /// True if any question was answered; `None` if we could not ask: our own trouble, no sign of death.
-        answers: Option<bool>,
+        /// True if any question was answered; a fault is no sign of death.
+        answers: Result<bool, vocabulary::ProbeFault>,
     },
+    /// Whether this member is permitted to ping.
+    MayPing(bool),
     /// A node's power was read.
     PowerRead {
         node: NodeId,
@@ -141,6 +144,9 @@ pub struct Engine {
     leads: Option<LeaderEpoch>,
     memory: Memory,
     sights: Sights,
+    /// `None` after the state or the watch table has changed.
+    tally: Option<Tally>,
+    mass_silence: MassSilence,
     watched: BTreeMap<NodeId, Watched>,
     proposals: Proposals,
     power_due: BTreeMap<NodeId, Mono>,
@@ -160,6 +166,8 @@ impl Engine {
             leads: None,
             memory: Memory::default(),
             sights: Sights::default(),
+            tally: None,
+            mass_silence: MassSilence::default(),
             watched: BTreeMap::new(),
             proposals: Proposals::default(),
             power_due: BTreeMap::new(),
@@ -180,6 +188,9 @@ impl Engine {
     /// Takes one input and says what to do. The only entrance.
     pub fn handle(&mut self, now: Now, input: Input) -> Vec<Output> {
         let mut outputs = vec![];
+        if matches!(input, Input::Applied { .. } | Input::Installed(_) | Input::Changed { .. }) {
+            self.tally = None;
+        }
         self.take(now.mono, input, &mut outputs);
         self.report(now.mono, &mut outputs);
         self.lead(now, &mut outputs);
@@ -222,7 +233,14 @@ impl Engine {
                     self.read_power(&node, now, outputs);
                 }
             }
-            Input::Asked { node, answers } => self.sights.answered(&node, answers, now),
+            Input::Asked { node, answers } => {
+                let without_after = answers.err().and_then(|fault| {
+                    let (_, policy) = self.state.policy_of_node(&node)?;
+                    without_probe_after(self.state.nodes.get(&node)?, &policy.policy.detection, fault)
+                });
+                self.sights.answered(&node, answers, without_after, now);
+            }
+            Input::MayPing(may) => self.sights.probe_faults.ping_denied = !may,
             Input::PowerRead { node, power } => {
                 // Of one that was deleted meanwhile, nobody wants to know.
                 if self.state.nodes.contains_key(&node) {
@@ -296,13 +314,17 @@ impl Engine {
     /// Sends our report when it says something new, and once in a while.
     fn report(&mut self, now: Mono, outputs: &mut Vec<Output>) {
         let state = &self.state;
-        let expected = self.watched.keys().filter_map(|name| {
-            let record = state.nodes.get(name)?;
-            let expected = is_expected_alive(state, record) && record.maintenance.is_none();
-            expected.then(|| (name.clone(), record.verdict != Verdict::Unknown))
+        let tally = *self.tally.get_or_insert_with(|| {
+            let watched = self.watched.keys().filter_map(|name| state.nodes.get(name));
+            self.sights.tally(
+                watched.filter(|record| is_expected_alive(state, record) && record.maintenance.is_none()),
+            )
         });
-        let (doubt, sights) = self.sights.report(expected, now);
-        let says_the_same = |last: &Report| last.doubt == doubt && last.sights == sights;
+        let doubt = self.mass_silence.doubt(tally, now);
+        let says_the_same = |last: &Report| {
+            last.doubt == doubt
+                && self.sights.all(now).eq(last.sights.iter().map(|(node, sight)| (node, sight.clone())))
+        };
         let last = self.memory.reports.get(&self.me);
         if last.is_some_and(|(last, at)| says_the_same(last) && now.since(*at) < REPORT_EVERY) {
             return;
@@ -313,7 +335,8 @@ impl Engine {
             heard: self.memory.heard.clone(),
             domain: self.domain.clone(),
             doubt,
-            sights,
+            sights: self.sights.all(now).map(|(node, sight)| (node.clone(), sight)).collect(),
+            probe_faults: self.sights.probe_faults.clone(),
         };
         self.memory.reports.insert(self.me, (report.clone(), now));
         outputs.push(Output::Broadcast(report));
@@ -418,6 +441,9 @@ impl Engine {
                 }
                 continue;
             }
+            if is_settled(record, may_be_off, &self.memory) {
+                continue;
+            }
             let Some((_, policy)) = self.state.policy_of_node(name) else { continue };
             let judgement = judge(record, &policy.policy.detection, &self.memory, now);
             if may_be_off && judgement.verdict != Some(Verdict::Healthy) {
@@ -520,8 +546,9 @@ fn is_expected_alive(state: &ClusterState, record: &NodeRecord) -> bool {
         | NodeState::Quarantined { .. }
         | NodeState::Cleaning { .. } => false,
     };
-    let plan = state.plan_of_node(&record.node.name);
-    carries && plan.is_none_or(|plan| plan.phase == Phase::Reserved && plan.decision.from == record.node.name)
+    let plan = || state.plan_of_node(&record.node.name);
+    carries
+        && plan().is_none_or(|plan| plan.phase == Phase::Reserved && plan.decision.from == record.node.name)
 }
 
 #[cfg(test)]

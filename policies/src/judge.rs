@@ -7,7 +7,7 @@ use crate::state::NodeRecord;
 use crate::waiting::Waiting;
 use std::collections::BTreeSet;
 use vocabulary::words::*;
-use vocabulary::{LastGasp, Meaning, Power, Sight};
+use vocabulary::{LastGasp, Meaning, Power, ProbeFault, Sight};
 
 /// True if the node shows a sign of life that `counts`, and too few members see none for them to judge it failed: it
 /// would otherwise be given up at the moment in which it has begun to serve. Hearing is evidence even to a member that
@@ -50,6 +50,45 @@ impl Judgement {
             memory.gray_since.entry(node.clone()).or_insert(now);
         } else if self.waiting.is_none() {
             memory.gray_since.remove(node);
+        }
+    }
+}
+
+/// After how much silence a node is judged by heartbeats alone. It has as long as if its kernel answered, for only its agent
+/// may be down. Without an agent the broken probe is all there is, and silence means nothing.
+pub(crate) fn without_probe_after(
+    record: &NodeRecord,
+    rules: &Detection,
+    fault: ProbeFault,
+) -> Option<Millis> {
+    (record.node.agent_key.is_some() && !fault.explains_silence()).then_some(rules.gray_after)
+}
+
+/// Why members that do not hear the node cast no vote.
+fn why_unclear(record: &NodeRecord, rules: &Detection, memory: &Memory, now: Mono) -> Waiting {
+    if record.verdict == Verdict::Unknown {
+        return Waiting::NeverHeard;
+    }
+    let fresh = memory.reports.values().filter(|(_, at)| now.since(*at) <= REPORT_AGE_MAX);
+    let faults = fresh.filter_map(|(report, _)| report.probe_faults.nodes.get(&record.node.name).copied());
+    match faults.max_by_key(|fault| fault.explains_silence()) {
+        Some(fault) => Waiting::CannotProbe { fault, after: without_probe_after(record, rules, fault) },
+        None => Waiting::AskingKernel,
+    }
+}
+
+/// True for the usual cases, in which [`judge`] would gather evidence and change nothing: a healthy node that every member hears, and a
+/// spare that `may_be_off` and that none hears.
+pub(crate) fn is_settled(record: &NodeRecord, may_be_off: bool, memory: &Memory) -> bool {
+    let node = &record.node.name;
+    let lives = |sight: &Sight| sight.meaning(true) == Meaning::Lives;
+    let mut heard = memory.reports.values().map(|(report, _)| report.sights.get(node).is_some_and(lives));
+    match may_be_off {
+        true => !heard.any(|heard| heard),
+        false => {
+            record.verdict == Verdict::Healthy
+                && heard.all(|heard| heard)
+                && !memory.gray_since.contains_key(node)
         }
     }
 }
@@ -121,7 +160,7 @@ pub(crate) fn judge(record: &NodeRecord, rules: &Detection, memory: &Memory, now
             (Some(Verdict::Gray), Some(Waiting::Gray { after: rules.gray_after }))
         }
     } else if unclear > 0 && dead + limps + unclear >= needed {
-        (None, Some(if known { Waiting::AskingKernel } else { Waiting::NeverHeard }))
+        (None, Some(why_unclear(record, rules, memory, now)))
     } else if let Some(why) = doubt.filter(|_| lives == 0 && dead + limps + unclear < needed) {
         (None, Some(Waiting::MembersDoubt { doubting, needed, why }))
     } else if dead + limps > 0 {
@@ -131,7 +170,7 @@ pub(crate) fn judge(record: &NodeRecord, rules: &Detection, memory: &Memory, now
     } else if lives > 0 {
         (Some(Verdict::Healthy), None)
     } else {
-        (None, None)
+        (None, (unclear > 0).then(|| why_unclear(record, rules, memory, now)))
     };
     // A failed node stays failed for the reason that was found first: readings come and go.
     let news = |verdict: &Verdict| match (&record.verdict, verdict) {

@@ -24,6 +24,7 @@ pub mod concession;
 pub mod coverage;
 mod delete;
 mod describe;
+mod doubt;
 mod drift;
 pub mod engine;
 pub mod flight;

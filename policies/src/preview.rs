@@ -252,6 +252,7 @@ pub(crate) mod tests {
         let stamp = Stamp { boot: BootId(1), moment: now.mono.0 };
         let sights = BTreeMap::from([(node.parse().unwrap(), sight)]);
         let report = Report {
+            probe_faults: Default::default(),
             member: MemberId(member),
             written: stamp,
             heard: BTreeMap::from([(ME, stamp)]),

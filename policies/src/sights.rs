@@ -1,18 +1,14 @@
 //! What this member sees: changes of the watch table and answers of kernels, folded into one sight a node.
 //! Never compares members and never decides.
 
+use crate::doubt::{Tally, Witness};
+use crate::plan::Verdict;
+use crate::state::{NodeRecord, NodeState};
 use crate::watch::Change;
 use std::collections::BTreeMap;
 use vocabulary::words::*;
-use vocabulary::{FewPaths, Kernel, LastGasp, SelfDoubt, Sight};
+use vocabulary::{FewPaths, Kernel, LastGasp, ProbeFault, ProbeFaults, Sight};
 
-/// A member doubts itself when more than half of its nodes, and at least this many, are silent for it. Lower: two
-/// nodes that die together make a small cluster doubt itself. Higher: a member that lost its network reports deaths.
-pub(crate) const DOUBT_SILENT_MIN: u32 = 3;
-/// After most nodes were silent at once they come back one by one: a switch that restarts brings up its ports over
-/// seconds. For this long after the last moment of mass silence a member doubts itself about those that are missing.
-/// Lower: nodes that are about to return are fenced. Higher: one that really died in the event waits longer.
-pub(crate) const DOUBT_SETTLES: Millis = Millis(30_000);
 /// Pause between two rounds of questions to a silent node's kernel; finds the end of a gray node.
 pub(crate) const ASK_AGAIN_AFTER: Millis = Millis(1000);
 
@@ -20,8 +16,7 @@ pub(crate) const ASK_AGAIN_AFTER: Millis = Millis(1000);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sights {
     nodes: BTreeMap<NodeId, Local>,
-    /// The last moment of mass silence, until all that were missing are back or it is long ago.
-    mass_silence: Option<Mono>,
+    pub(crate) probe_faults: ProbeFaults,
 }
 
 /// One member's eye on one node.
@@ -30,6 +25,8 @@ pub(crate) struct Local {
     last: Last,
     kernel: Kernel,
     asked: Mono,
+    /// Since when, in this silence, no probe can be used.
+    unusable_since: Option<Mono>,
 }
 
 #[derive(Clone, Debug)]
@@ -43,7 +40,7 @@ impl Local {
     /// Nothing was heard yet.
     pub(crate) fn new(has_probe: bool, now: Mono) -> Self {
         let kernel = if has_probe { Kernel::Asking } else { Kernel::NoProbe };
-        Local { last: Last::Silent { since: now, never: true }, kernel, asked: now }
+        Local { last: Last::Silent { since: now, never: true }, kernel, asked: now, unusable_since: None }
     }
 
     /// Takes a change of the watch table. True if the node's kernel must be asked now.
@@ -71,7 +68,7 @@ impl Local {
         let silent = matches!(self.last, Last::Silent { .. });
         if silent {
             self.kernel = if has_probe { Kernel::Asking } else { Kernel::NoProbe };
-            self.asked = now;
+            (self.asked, self.unusable_since) = (now, None);
         }
         silent && has_probe
     }
@@ -110,25 +107,40 @@ impl Sights {
     /// Takes a change of the watch table. True if the node's kernel must be asked now.
     pub(crate) fn change(&mut self, node: &NodeId, change: &Change, has_probe: bool, now: Mono) -> bool {
         let local = self.nodes.entry(node.clone()).or_insert_with(|| Local::new(has_probe, now));
+        self.probe_faults.nodes.remove(node);
         local.change(change, has_probe, now)
     }
 
-    /// Takes the answer, or the missing one, of a node's kernel; `None`: we could not ask and will try again.
-    pub(crate) fn answered(&mut self, node: &NodeId, answers: Option<bool>, now: Mono) {
-        if let Some(local) = self.nodes.get_mut(node) {
-            local.answered(answers, now);
+    /// Takes what probing a node found. `without_after`: the silence after which a probe with this fault is left out.
+    pub(crate) fn answered(
+        &mut self,
+        node: &NodeId,
+        answers: Result<bool, ProbeFault>,
+        without_after: Option<Millis>,
+        now: Mono,
+    ) {
+        let Some(local) = self.nodes.get_mut(node).filter(|local| local.is_silent(true)) else { return };
+        local.answered(answers.ok(), now);
+        // Counted from when the probe became unusable: silence during a lost route is not the node's.
+        local.unusable_since = without_after.map(|_| local.unusable_since.unwrap_or(now));
+        if local.unusable_since.zip(without_after).is_some_and(|(since, after)| now.since(since) >= after) {
+            local.kernel = Kernel::NoProbe;
         }
+        match answers {
+            Ok(_) => self.probe_faults.nodes.remove(node),
+            Err(fault) => self.probe_faults.nodes.insert(node.clone(), fault),
+        };
     }
 
     /// Silent nodes whose kernel is to be asked again: what it said last may have changed.
     pub(crate) fn due_again(&mut self, now: Mono) -> Vec<NodeId> {
-        let due = |local: &Local| {
-            local.kernel != Kernel::NoProbe
-                && matches!(local.last, Last::Silent { .. })
+        let due = |node: &NodeId, local: &Local| {
+            matches!(local.last, Last::Silent { .. })
+                && (local.kernel != Kernel::NoProbe || self.probe_faults.nodes.contains_key(node))
                 && now.since(local.asked) >= ASK_AGAIN_AFTER
         };
         let mut nodes = vec![];
-        for (node, local) in self.nodes.iter_mut().filter(|(_, local)| due(local)) {
+        for (node, local) in self.nodes.iter_mut().filter(|(node, local)| due(node, local)) {
             local.asked = now;
             nodes.push(node.clone());
         }
@@ -138,6 +150,7 @@ impl Sights {
     /// Forgets a node that is no longer watched.
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.nodes.remove(node);
+        self.probe_faults.nodes.remove(node);
     }
 
     /// The epoch in which this node is heard now.
@@ -161,47 +174,21 @@ impl Sights {
         self.nodes.get(node).is_some_and(|local| local.is_silent(false))
     }
 
-    /// What the other members are told: our doubt of ourselves, and our sights. `expected`: nodes that should be alive, and
-    /// whether the cluster has ever seen them so; only they cast doubt on the member. One that this member never heard,
-    /// but others did, is silent for it.
-    pub(crate) fn report(
-        &mut self,
-        expected: impl Iterator<Item = (NodeId, bool)>,
-        now: Mono,
-    ) -> (Option<SelfDoubt>, BTreeMap<NodeId, Sight>) {
-        let sights: BTreeMap<NodeId, Sight> =
-            self.nodes.iter().map(|(node, local)| (node.clone(), local.sight(now))).collect();
-        let (mut watched, mut silent) = (0u32, 0u32);
-        for (node, known) in expected {
-            watched += 1;
-            if let Some(Sight::Silent { never, .. }) = sights.get(&node)
-                && (known || !never)
-            {
-                silent += 1;
-            }
+    /// Counts the nodes that should be alive. One that this member never heard, but others did, is silent for it.
+    pub(crate) fn tally<'a>(&self, expected: impl Iterator<Item = &'a NodeRecord>) -> Tally {
+        let mut tally = Tally::default();
+        for record in expected {
+            let known = record.verdict != Verdict::Unknown;
+            let is_silent = self.nodes.get(&record.node.name).is_some_and(|local| local.is_silent(known));
+            *tally.of(Witness::of(record.state == NodeState::Spare, &record.verdict, is_silent)) += 1;
         }
-        (doubt(&mut self.mass_silence, silent, watched, now), sights)
+        tally
     }
-}
 
-/// Whether a member for which so many of its nodes are silent doubts itself. `mass_silence`: the last moment of mass
-/// silence, which is kept here.
-pub(crate) fn doubt(
-    mass_silence: &mut Option<Mono>,
-    silent: u32,
-    watched: u32,
-    now: Mono,
-) -> Option<SelfDoubt> {
-    // Doubt ends when most nodes are heard, not when a fence leaves fewer that could be silent.
-    let most = silent * 2 > watched && (mass_silence.is_some() || silent >= DOUBT_SILENT_MIN);
-    if most {
-        *mass_silence = Some(now);
+    /// What the other members are told, in the order of names.
+    pub(crate) fn all(&self, now: Mono) -> impl Iterator<Item = (&NodeId, Sight)> {
+        self.nodes.iter().map(move |(node, local)| (node, local.sight(now)))
     }
-    *mass_silence = mass_silence.filter(|at| silent > 0 && now.since(*at) < DOUBT_SETTLES);
-    mass_silence.map(|_| match most {
-        true => SelfDoubt::MostNodesSilent { silent, watched },
-        false => SelfDoubt::NotAllBack { silent, watched },
-    })
 }
 
 /// A length of silence for people: coarser the longer it is, so that reports do not change all the time.

@@ -6,7 +6,7 @@ use crate::waiting::{Subject, Waiting};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use vocabulary::words::*;
-use vocabulary::{Finding, Power, SelfDoubt, Sight};
+use vocabulary::{Finding, Power, ProbeFault, SelfDoubt, Sight};
 
 /// One member's beliefs and reasons.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +51,9 @@ pub struct MemberView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeView {
     pub sights: BTreeMap<MemberId, Sight>,
+    /// Members that cannot use one of its probes, and why.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub probe_faults: BTreeMap<MemberId, ProbeFault>,
     /// What its BMC said last, and how long ago; `None` inside: it did not answer.
     pub power: Option<(Option<Power>, Millis)>,
     /// Why it is not judged, moved, fenced or released.
@@ -58,6 +61,15 @@ pub struct NodeView {
 }
 
 impl NodeView {
+    /// One sentence for each fault of its probes, with the members that have it.
+    pub fn probe_warnings(&self) -> Vec<String> {
+        let mut members: BTreeMap<ProbeFault, Vec<String>> = BTreeMap::new();
+        for (member, fault) in &self.probe_faults {
+            members.entry(*fault).or_default().push(member.to_string());
+        }
+        members.iter().map(|(fault, members)| format!("probe from {}: {fault}", members.join(", "))).collect()
+    }
+
     /// True if some member hears it wait as a hot spare.
     pub fn waits_hot(&self) -> bool {
         self.sights.values().any(Sight::waits_hot)
@@ -83,6 +95,15 @@ impl Engine {
             let report_age = now.mono.since(at);
             let (domain, doubt) = (report.domain.clone(), report.doubt.clone());
             view.members.insert(report.member, MemberView { domain, report_age, doubt });
+            let faults = &report.probe_faults;
+            if !faults.is_empty() {
+                for ((name, record), node) in self.state().nodes.iter().zip(view.nodes.values_mut()) {
+                    let denied = faults.ping_denied && record.node.probe.icmp.is_some();
+                    let fault =
+                        faults.nodes.get(name).copied().or(denied.then_some(ProbeFault::PingNotPermitted));
+                    node.probe_faults.extend(fault.map(|fault| (report.member, fault)));
+                }
+            }
             for (node, sight) in &report.sights {
                 if let Some(node) = view.nodes.get_mut(node) {
                     node.sights.insert(report.member, sight.clone());

@@ -1,11 +1,12 @@
 //! Why nothing happens. The same sentence appears in the log, the metric, `hactl explain` and the scenario files.
 
+use crate::doubt::DOUBT_SETTLES;
 use crate::policy::After;
 use crate::window::{Hour, minute};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use vocabulary::words::*;
-use vocabulary::{CANNOT_TELL_MAX, Check, Finding};
+use vocabulary::{CANNOT_TELL_MAX, Check, Finding, ProbeFault};
 
 /// What a reason is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +55,12 @@ pub enum Waiting {
     },
     /// Suspected; its kernel is being asked.
     AskingKernel,
+    /// Silent, and members whose vote is needed cannot probe it. Never enters the log.
+    CannotProbe {
+        fault: ProbeFault,
+        /// The silence after which it is judged by heartbeats alone; `None`: it is not.
+        after: Option<Millis>,
+    },
     /// No member has ever heard it as it is described now: no sign of death, but no protection either.
     NeverHeard,
     /// Gray: its kernel lives; the slower deadline runs.
@@ -215,7 +222,10 @@ impl fmt::Display for Waiting {
                 write!(f, "{dead} members see it dead, {needed} are needed")
             }
             Waiting::MembersDoubt { doubting, needed, why } => {
-                write!(f, "{doubting} members doubt themselves ({why}), {needed} are needed to judge")
+                write!(
+                    f,
+                    "{doubting} members doubt themselves ({why}), {needed} are needed to judge; this ends at most {DOUBT_SETTLES} after they hear most active nodes"
+                )
             }
             Waiting::DomainsTooFew { domains, needed } => {
                 write!(
@@ -224,6 +234,15 @@ impl fmt::Display for Waiting {
                 )
             }
             Waiting::AskingKernel => write!(f, "suspected; its kernel is being asked"),
+            Waiting::CannotProbe { fault, after: Some(after) } => {
+                write!(f, "silent, and {fault}; it counts as failed after {after} without a heartbeat")
+            }
+            Waiting::CannotProbe { fault, after: None } => {
+                write!(
+                    f,
+                    "silent, and {fault}; no verdict until that is fixed. If it is dead: `hactl instance evacuate`"
+                )
+            }
             Waiting::NeverHeard => {
                 write!(
                     f,

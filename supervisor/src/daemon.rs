@@ -116,6 +116,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         seal,
         metrics,
         view,
+        view_every: crate::runtime::VIEW_EVERY,
         questions,
         me,
         domain,

@@ -125,8 +125,9 @@ impl Recorder {
                 }
             }
             Input::Asked { node, answers } => {
-                if self.known(node).asked.replace(*answers) != Some(*answers) {
-                    self.write(now, Fact::Node(node.clone(), Sign::Asked(*answers)));
+                let answers = answers.ok();
+                if self.known(node).asked.replace(answers) != Some(answers) {
+                    self.write(now, Fact::Node(node.clone(), Sign::Asked(answers)));
                 }
             }
             Input::PowerRead { node, power } => {
@@ -135,6 +136,7 @@ impl Recorder {
                 }
             }
             Input::Tick
+            | Input::MayPing(_)
             | Input::Applied { .. }
             | Input::Installed(_)
             | Input::Leader { .. }
@@ -278,7 +280,7 @@ mod tests {
         recorder.look(at(20), &state);
         recorder.input(at(5000), &changed(Change::Silent { since: Mono(1_003_000) }));
         for ms in [5200, 6200, 7200] {
-            recorder.input(at(ms), &Input::Asked { node: node.clone(), answers: Some(ms > 7000) });
+            recorder.input(at(ms), &Input::Asked { node: node.clone(), answers: Ok(ms > 7000) });
             recorder.input(at(ms), &Input::PowerRead { node: node.clone(), power: Some(Power::On) });
         }
         recorder.reports(at(7300), true);

@@ -6,6 +6,8 @@
 //! Counters and histograms are told what happened; gauges that describe the cluster are computed from the committed
 //! state when somebody asks, so they cannot go stale.
 
+mod detection;
+
 use policies::{
     Action, ClusterState, Command, Coverage, MemberId, Millis, NodeState, Outcome, PlanId, Proposal,
     ProviderId, Step,
@@ -32,6 +34,7 @@ pub struct MetricsError {
 #[derive(Clone, Debug)]
 pub struct Metrics {
     registry: Registry,
+    pub(crate) detection: detection::Detection,
     heartbeats: IntCounterVec,
     answers: IntCounterVec,
     detections: IntCounterVec,
@@ -153,6 +156,7 @@ impl Metrics {
                 &["result"],
                 &FAST,
             )?,
+            detection: detection::Detection::new(&r)?,
             flight_records,
             flight_bytes,
             drift: add(&r, IntGaugeVec::new(drift, &["provider"]))?,
@@ -530,6 +534,7 @@ mod tests {
         metrics.effect(&Action::PowerOn { node: n1 }, &Outcome::Done(Seen::On), Millis(300));
         metrics.heartbeats([("accepted", 1)]);
         metrics.answers([("sent", 1)]);
+        metrics.detection.show(&detection::tests::view());
         metrics.flight(&TapeState::default());
         metrics.drift([(&"gone".parse().unwrap(), 7)]);
         metrics.drift([(&"cloud".parse().unwrap(), 2)]);

@@ -4,7 +4,7 @@
 //! What it never does: choose, retry, undo.
 
 use crate::clouds::Clouds;
-use crate::probe::{self, About, Answer};
+use crate::probe::{self, About, Answer, Prober};
 use crate::seal::{Seal, Secret};
 use fencing::ironic::Ironic;
 use fencing::{Bmc, Driver, PowerDriver, ipmi};
@@ -36,7 +36,10 @@ pub trait Outside: Send + Sync + 'static {
     /// [`Refusal::NotConfigured`] if the description cannot be used.
     fn provider(&self, provider: &Provider) -> Result<Self::Provider, Refusal>;
 
-    /// Asks a node; see [`probe::ask`].
+    /// Whether this member is permitted to ping.
+    fn may_ping(&self) -> bool;
+
+    /// Asks a node; see [`Prober::ask`].
     fn ask(
         &self,
         probe: &Probe,
@@ -48,6 +51,7 @@ pub trait Outside: Send + Sync + 'static {
 
 pub struct Devices {
     seal: Seal,
+    prober: Prober,
     port: Arc<ipmi::Port>,
     bmcs: Mutex<Bmcs>,
     backends: Mutex<Backends>,
@@ -66,7 +70,7 @@ impl Devices {
     /// No device yet; they are met as the state names them.
     pub fn new(seal: Seal, programs: PathBuf) -> Self {
         let (bmcs, backends, clouds) = (Mutex::default(), Mutex::default(), Clouds::new(seal.clone()));
-        Devices { seal, port: ipmi::Port::new(), bmcs, backends, clouds, programs }
+        Devices { seal, prober: Prober::default(), port: ipmi::Port::new(), bmcs, backends, clouds, programs }
     }
 
     fn bmc(&self, node: &NodeId, level: usize, device: &FenceDevice) -> Result<Arc<Bmc>, Refusal> {
@@ -130,7 +134,11 @@ impl Outside for Devices {
         Ok(backend)
     }
 
+    fn may_ping(&self) -> bool {
+        probe::may_ping()
+    }
+
     async fn ask(&self, probe: &Probe, about: About, count: u32, interval: Duration) -> Answer {
-        probe::ask(probe, about, count, interval).await
+        self.prober.ask(probe, about, count, interval).await
     }
 }

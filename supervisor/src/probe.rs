@@ -4,18 +4,23 @@
 //! evidence of death. What it never does: count our own trouble (no route, no descriptor, no right) as silence.
 
 mod http;
+mod ping;
+mod recent;
+mod reply;
+mod tcp;
+
+pub use ping::may_ping;
 
 use fencing::PowerDriver;
-use http::Got;
-use policies::{HttpUrl, Millis, Probe};
-use socket2::{Domain, Protocol, Socket, Type};
-use std::io::{self, ErrorKind};
-use std::net::{IpAddr, SocketAddr};
+use futures::stream::{FuturesUnordered, StreamExt};
+use policies::{HttpUrl, Millis, Probe, ProbeFault};
+use recent::Recent;
+use reply::Reply;
+use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::net::{TcpStream, UdpSocket, lookup_host};
-use tokio::task::JoinSet;
+use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// A BMC counts in tenths of a second, and was read after the silence was measured.
@@ -25,19 +30,29 @@ const WATCHDOG_BLUR: Millis = Millis(200);
 pub enum Answer {
     /// It answered; of a kernel, also with a refusal.
     Answers,
-    /// Every question went out, none was answered.
+    /// Probes went out, and none was answered.
     Mute,
-    /// At least one question could not be asked, and no other was answered.
-    CouldNotAsk(String),
+    /// The probes say nothing about the node. The text has the details, for the log.
+    CouldNotAsk(ProbeFault, String),
 }
 
 impl Answer {
     /// For [`policies::Input::Asked`].
-    pub fn answers(&self) -> Option<bool> {
+    pub fn answers(&self) -> Result<bool, ProbeFault> {
         match self {
-            Answer::Answers => Some(true),
-            Answer::Mute => Some(false),
-            Answer::CouldNotAsk(_) => None,
+            Answer::Answers => Ok(true),
+            Answer::Mute => Ok(false),
+            Answer::CouldNotAsk(fault, _) => Err(*fault),
+        }
+    }
+
+    /// Of several answers the weightiest counts. A probe that cannot be used is left out; one that shows this member to be
+    /// cut off puts the silence of the others in doubt.
+    fn weight(&self) -> (u8, Option<ProbeFault>) {
+        match self {
+            Answer::Answers => (3, None),
+            Answer::CouldNotAsk(fault, _) => (if fault.explains_silence() { 2 } else { 0 }, Some(*fault)),
+            Answer::Mute => (1, None),
         }
     }
 }
@@ -50,45 +65,111 @@ pub enum About {
     Kernel,
 }
 
-/// Asks `count` times, one question each `interval`, by every way that can tell. Returns at the first answer, or one
-/// interval after the last question.
-pub async fn ask(probe: &Probe, about: About, count: u32, interval: Duration) -> Answer {
-    let start = Instant::now();
-    let end = start + interval * count;
-    let mut questions = JoinSet::new();
-    let only_http = Probe { http: probe.http.clone(), ..Probe::default() };
-    let probe = if about == About::Work && probe.http.is_some() { &only_http } else { probe };
-    for i in 0..count {
-        let at = start + interval * i;
-        if let Some(url) = probe.http.clone() {
-            questions.spawn(async move {
-                sleep_until(at).await;
-                fetch(&url, about, end).await
-            });
-        }
-        if let Some(address) = probe.tcp.clone() {
-            questions.spawn(async move {
-                sleep_until(at).await;
-                connect(TcpStream::connect(&address), &address, end).await
-            });
-        }
-        if let Some(address) = probe.icmp.clone() {
-            questions.spawn(async move {
-                sleep_until(at).await;
-                echo(&address, end).await
-            });
+/// One key of a node's `probe`.
+#[derive(Clone, Copy)]
+enum Way<'a> {
+    Http(&'a HttpUrl),
+    Tcp(&'a str),
+    Ping(&'a str),
+}
+
+impl Way<'_> {
+    fn target(&self) -> &str {
+        match self {
+            Way::Http(url) => url.authority(),
+            Way::Tcp(target) | Way::Ping(target) => target,
         }
     }
-    let mut found = Answer::Mute;
-    while let Some(joined) = questions.join_next().await {
-        match joined {
-            Ok(Answer::Answers) => return Answer::Answers,
-            Ok(Answer::Mute) => {}
-            Ok(trouble @ Answer::CouldNotAsk(_)) => found = trouble,
-            Err(error) => found = Answer::CouldNotAsk(error.to_string()),
-        }
+
+    async fn resolve(self) -> std::io::Result<Vec<SocketAddr>> {
+        Ok(match self {
+            Way::Http(url) => lookup_host((url.host(), url.port())).await?.collect(),
+            Way::Tcp(address) => lookup_host(address).await?.collect(),
+            Way::Ping(host) => lookup_host((host, 0)).await?.collect(),
+        })
     }
-    found
+}
+
+/// Sends one member's probes.
+#[derive(Debug, Default)]
+pub struct Prober {
+    recent: Mutex<Recent>,
+}
+
+impl Prober {
+    /// Asks `count` times, one question each `interval`, by every way that can tell. Returns at the first answer, or one
+    /// interval after the last question.
+    pub async fn ask(&self, probe: &Probe, about: About, count: u32, interval: Duration) -> Answer {
+        let start = Instant::now();
+        let mut ways: Vec<Way> = probe.http.iter().map(Way::Http).collect();
+        if about == About::Kernel || ways.is_empty() {
+            ways.extend(probe.tcp.as_deref().map(Way::Tcp));
+            ways.extend(probe.icmp.as_deref().map(Way::Ping));
+        }
+        let mut questions = FuturesUnordered::new();
+        for turn in 0..count {
+            for &way in &ways {
+                questions.push(async move {
+                    sleep_until(start + interval * turn).await;
+                    self.ask_once(way, about, start + interval * count).await
+                });
+            }
+        }
+        let mut answers = vec![];
+        while let Some(answer) = questions.next().await {
+            if answer == Answer::Answers {
+                return answer;
+            }
+            answers.push(answer);
+        }
+        answers.into_iter().max_by_key(Answer::weight).unwrap_or(Answer::Mute)
+    }
+
+    /// Tries the addresses of a name in turn.
+    async fn ask_once(&self, way: Way<'_>, about: About, deadline: Instant) -> Answer {
+        let could_not =
+            |fault, why: &str| Answer::CouldNotAsk(fault, format!("probe {}: {why}", way.target()));
+        let addresses = match timeout_at(deadline, way.resolve()).await {
+            Ok(Ok(addresses)) => addresses,
+            Ok(Err(error)) => return could_not(ProbeFault::Unresolved, &error.to_string()),
+            Err(_) => return could_not(ProbeFault::Unresolved, "no reply from the name server"),
+        };
+        let service = if let (Way::Http(url), About::Work) = (way, about) { Some(url) } else { None };
+        let mut found = could_not(ProbeFault::Unresolved, "the name has no address");
+        for to in addresses {
+            let (reply, stream) = self.send(way, to, deadline).await;
+            if let (Some(url), Some(stream)) = (service, stream) {
+                return if http::works(url, stream, deadline).await { Answer::Answers } else { Answer::Mute };
+            }
+            found = match reply {
+                Reply::Alive | Reply::Rejected if service.is_none() => return Answer::Answers,
+                Reply::Returned(fault, why) | Reply::Unsent(fault, why) if found != Answer::Mute => {
+                    could_not(fault, &why)
+                }
+                Reply::Alive | Reply::Rejected | Reply::Nothing | Reply::Returned(..) | Reply::Unsent(..) => {
+                    Answer::Mute
+                }
+            };
+        }
+        found
+    }
+
+    async fn send(&self, way: Way<'_>, mut to: SocketAddr, deadline: Instant) -> (Reply, Option<TcpStream>) {
+        to.set_ip(to.ip().to_canonical());
+        let sending = async {
+            match way {
+                Way::Http(_) | Way::Tcp(_) => tcp::connect(to).await,
+                Way::Ping(_) => ping::echo(to).await.map(|reply| (reply, None)),
+            }
+        };
+        let (reply, stream) = match timeout_at(deadline, sending).await {
+            Ok(Ok(replied)) => replied,
+            Ok(Err(error)) => (Reply::unsent(&error), None),
+            Err(_) => (Reply::Nothing, None),
+        };
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        (recent.explain(to, reply, Instant::now()), stream)
+    }
 }
 
 /// As the kernel answers, or its node's watchdog does, whose BMC has `limit` for that: fed after the node fell silent, it is
@@ -107,7 +188,7 @@ pub async fn with_watchdog(
     tokio::select! {
         answer = &mut kernel => match answer {
             Answer::Answers => Answer::Answers,
-            answer @ (Answer::Mute | Answer::CouldNotAsk(_)) => fed.await.map_or(answer, |()| Answer::Answers),
+            answer @ (Answer::Mute | Answer::CouldNotAsk(..)) => fed.await.map_or(answer, |()| Answer::Answers),
         },
         fed = &mut fed => match fed {
             Some(()) => Answer::Answers,
@@ -116,100 +197,22 @@ pub async fn with_watchdog(
     }
 }
 
-/// One HTTP question. What is below 500 is an answer of somebody who works, also "not found" and "log in first"; the
-/// address may simply be written wrongly, and no node is to be fenced for that. A redirect is one too, and not followed.
-async fn fetch(url: &HttpUrl, about: About, deadline: Instant) -> Answer {
-    match about {
-        About::Kernel => {
-            let connecting = TcpStream::connect((url.host(), url.port()));
-            connect(connecting, url.authority(), deadline).await
-        }
-        About::Work => match http::get(url, deadline).await {
-            Ok(Got::Status(0..500)) => Answer::Answers,
-            Ok(Got::Status(500..) | Got::NoAnswer) => Answer::Mute,
-            Err(error) => match meaning(&error, url.authority()) {
-                // Its kernel refuses because nobody works there.
-                Answer::Answers | Answer::Mute => Answer::Mute,
-                trouble @ Answer::CouldNotAsk(_) => trouble,
-            },
-        },
-    }
-}
-
-/// One TCP connection. A refusal (RST) is an answer of the kernel (RFC 9293 §3.5.2).
-async fn connect(
-    connecting: impl Future<Output = io::Result<TcpStream>>,
-    address: &str,
-    deadline: Instant,
-) -> Answer {
-    match timeout_at(deadline, connecting).await {
-        Ok(Ok(_)) => Answer::Answers,
-        Ok(Err(error)) => meaning(&error, address),
-        Err(_) => Answer::Mute,
-    }
-}
-
-/// Whose trouble an error is. What we do not know is ours.
-fn meaning(error: &io::Error, address: &str) -> Answer {
-    match error.kind() {
-        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => Answer::Answers,
-        // Our kernel asked for the node's link address or for an answer, and nobody gave one.
-        ErrorKind::HostUnreachable | ErrorKind::TimedOut => Answer::Mute,
-        _ => Answer::CouldNotAsk(format!("ask {address}: {error}")),
-    }
-}
-
-/// One ICMP echo over an unprivileged datagram socket (`ping(8)` uses the same; see `net.ipv4.ping_group_range`).
-async fn echo(address: &str, deadline: Instant) -> Answer {
-    match timeout_at(deadline, exchange(address)).await {
-        Ok(Ok(())) => Answer::Answers,
-        Ok(Err(error)) => meaning(&error, address),
-        Err(_) => Answer::Mute,
-    }
-}
-
-async fn exchange(address: &str) -> io::Result<()> {
-    let nowhere = || io::Error::new(ErrorKind::InvalidInput, "no such address");
-    let to = lookup_host((address, 0)).await?.next().ok_or_else(nowhere)?;
-    let (domain, protocol, kind) = match to.ip() {
-        // RFC 792 type 8, RFC 4443 type 128.
-        IpAddr::V4(_) => (Domain::IPV4, Protocol::ICMPV4, 8),
-        IpAddr::V6(_) => (Domain::IPV6, Protocol::ICMPV6, 128),
-    };
-    let socket = Socket::new(domain, Type::DGRAM, Some(protocol)).map_err(with_remedy)?;
-    socket.set_nonblocking(true)?;
-    let socket = UdpSocket::from_std(socket.into())?;
-    socket.connect(SocketAddr::new(to.ip(), 0)).await?;
-    // The kernel fills in identifier and checksum of datagram echo sockets and hands us only our own replies.
-    socket.send(&[kind, 0, 0, 0, 0, 0, 0, 1]).await?;
-    let mut reply = [0u8; 64];
-    loop {
-        let length = socket.recv(&mut reply).await?;
-        if let Some([0 | 129, ..]) = reply.get(..length) {
-            return Ok(());
-        }
-    }
-}
-
-/// Which groups may send echoes is a setting of the kernel (icmp(7)), and some systems begin with none.
-fn with_remedy(error: io::Error) -> io::Error {
-    if error.kind() != ErrorKind::PermissionDenied {
-        return error;
-    }
-    let text = format!("{error}; allow it: sysctl -w net.ipv4.ping_group_range='0 2147483647'");
-    io::Error::new(ErrorKind::PermissionDenied, text)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use fencing::{Act, DriverError, Look};
     use policies::Permit;
+    use socket2::{Domain, Socket, Type};
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
+    use tokio::task::JoinSet;
 
     /// Long enough for a loaded machine.
     const PATIENCE: Duration = Duration::from_secs(10);
+
+    async fn ask(probe: &Probe, about: About, count: u32, interval: Duration) -> Answer {
+        Prober::default().ask(probe, about, count, interval).await
+    }
 
     /// A listener that reads a request and gives this answer, for as long as it is asked; and its address.
     async fn serve(at: &str, answer: &'static [u8]) -> (Probe, JoinSet<()>) {
@@ -271,7 +274,7 @@ mod tests {
         drop(listening);
         let open = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let probe = Probe { tcp: Some(open.local_addr().unwrap().to_string()), ..probe };
-        assert_eq!(ask(&probe, About::Work, 2, PATIENCE).await, Answer::Mute);
+        assert_eq!(ask(&probe, About::Work, 1, PATIENCE).await, Answer::Mute);
         assert_eq!(ask(&Probe { tcp: None, ..probe }, About::Kernel, 2, PATIENCE).await, Answer::Answers);
     }
 
@@ -317,7 +320,7 @@ mod tests {
         assert_eq!(answer(Answer::Mute, Some(9_000), 2_000).await, Answer::Mute);
         assert_eq!(answer(Answer::Mute, None, 2_000).await, Answer::Mute);
         assert_eq!(answer(Answer::Answers, None, 2_000).await, Answer::Answers);
-        let could_not = Answer::CouldNotAsk("no route".to_owned());
+        let could_not = Answer::CouldNotAsk(ProbeFault::NoRoute, "no route".to_owned());
         assert_eq!(answer(could_not.clone(), Some(9_000), 2_000).await, could_not);
         assert_eq!(answer(could_not, Some(100), 2_000).await, Answer::Answers);
     }
@@ -347,18 +350,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_name_that_does_not_resolve_is_our_trouble() {
-        let probe = Probe { tcp: Some("nowhere.invalid:22".into()), ..Probe::default() };
-        assert!(matches!(ask(&probe, About::Kernel, 1, PATIENCE).await, Answer::CouldNotAsk(_)));
-    }
-
-    #[test]
-    fn no_route_is_our_trouble_and_no_neighbour_is_the_nodes() {
-        let of = |code| meaning(&io::Error::from_raw_os_error(code), "n1").answers();
-        assert_eq!(of(nix::libc::ECONNREFUSED), Some(true));
-        assert_eq!(of(nix::libc::EHOSTUNREACH), Some(false));
-        for ours in [nix::libc::ENETUNREACH, nix::libc::EMFILE, nix::libc::EACCES, nix::libc::ENETDOWN] {
-            assert_eq!(of(ours), None);
-        }
+    async fn an_address_that_does_not_resolve_says_nothing_about_the_node() {
+        let probe = Probe { tcp: Some("no-port".into()), ..Probe::default() };
+        assert_eq!(ask(&probe, About::Kernel, 1, PATIENCE).await.answers(), Err(ProbeFault::Unresolved));
     }
 }

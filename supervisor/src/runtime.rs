@@ -34,7 +34,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 /// How often the brain sees time pass. All deadlines are found late by up to this; a heartbeat interval is 250 ms.
 const TICK: Duration = Duration::from_millis(20);
 /// How often the view for people is made anew. A pass over all nodes; nobody reads faster.
-const VIEW_EVERY: Duration = Duration::from_millis(100);
+pub const VIEW_EVERY: Duration = Duration::from_millis(100);
 /// How often it is looked after which consoles are to be listened to. A pass over all nodes.
 const LISTEN_EVERY: Duration = Duration::from_secs(1);
 /// Findings that wait for the loop. A full queue slows the tasks that wait for devices, never the loop.
@@ -78,6 +78,7 @@ pub struct Runtime<O> {
     pub metrics: Metrics,
     /// Where the view for people goes.
     pub view: watch::Sender<Arc<View>>,
+    pub view_every: Duration,
     pub questions: mpsc::Receiver<Question>,
     pub me: MemberId,
     /// The failure domain we stand in.
@@ -116,6 +117,7 @@ struct Loop<O: Outside> {
     voters: Vec<MemberId>,
     supported: Level,
     viewed: Instant,
+    view_every: Duration,
     recorder: Recorder,
     consoles: Consoles<O::Power>,
     listened: Instant,
@@ -157,6 +159,7 @@ impl<O: Outside> Runtime<O> {
             voters,
             supported: Level::FIRST,
             viewed,
+            view_every: self.view_every,
             recorder,
             consoles: Consoles::default(),
             listened: viewed,
@@ -233,9 +236,9 @@ impl<O: Outside> Loop<O> {
     fn notice(&mut self, node: &NodeId, answer: probe::Answer) {
         match answer {
             probe::Answer::Answers | probe::Answer::Mute => drop(self.unasked.remove(node)),
-            probe::Answer::CouldNotAsk(why) => {
+            probe::Answer::CouldNotAsk(_, why) => {
                 if self.unasked.get(node) != Some(&why) {
-                    tracing::warn!(%node, why, "could not ask a kernel; it counts as neither alive nor dead");
+                    tracing::warn!(%node, why, "cannot probe a silent node; see `hactl explain`");
                     self.unasked.insert(node.clone(), why);
                 }
             }
@@ -279,10 +282,12 @@ impl<O: Outside> Loop<O> {
         }
         if self.listened.elapsed() >= LISTEN_EVERY {
             self.listened = Instant::now();
+            self.feed(Input::MayPing(self.outside.may_ping()));
+            self.metrics.detection.show(&self.view.borrow());
             self.listen();
             self.look_at_clouds();
         }
-        if self.viewed.elapsed() >= VIEW_EVERY {
+        if self.viewed.elapsed() >= self.view_every {
             self.viewed = Instant::now();
             self.metrics.heartbeats(self.heard.totals());
             self.metrics.answers(self.heard.answered.totals());

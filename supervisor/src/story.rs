@@ -122,7 +122,7 @@ fn view(plan: PlanId) -> View {
     let silent = Sight::Silent { lasting: Millis(35_000), never: false, kernel: Kernel::Mute };
     let alive = Sight::Alive { epoch: Epoch(0), write_stale: None, few_paths: None };
     let see = |sight: &Sight| [(MemberId(1), sight.clone()), (MemberId(2), sight.clone())].into();
-    let node = |sight, power| NodeView { sights: see(sight), power, waiting: vec![] };
+    let node = |sight, power| NodeView { sights: see(sight), power, ..NodeView::default() };
     let off = Some((Some(Power::Off), Millis(1200)));
     let member = |age| MemberView { domain: "room-a".into(), report_age: Millis(age), doubt: None };
     let doubt = Some(SelfDoubt::MostNodesSilent { silent: 3, watched: 3 });

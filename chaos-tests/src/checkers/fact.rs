@@ -4,7 +4,8 @@
 //! What it never does: say whether it was right.
 
 use policies::{
-    Action, ClusterState, Epoch, InstanceId, LogIndex, MemberId, NodeId, Proposal, SnapshotName, VolumeId,
+    Action, ClusterState, Epoch, InstanceId, LogIndex, MemberId, NodeId, Proposal, SnapshotName, View,
+    VolumeId,
 };
 use provisioning::Wish;
 use std::fmt;
@@ -224,6 +225,10 @@ pub enum Fact {
         request: u64,
         answer: Answer,
     },
+    /// What a member that believes to lead tells operators.
+    Viewed {
+        view: Arc<View>,
+    },
     /// Somebody made trouble, or ended it.
     Trouble {
         what: String,
@@ -275,6 +280,12 @@ impl fmt::Display for Fact {
             }
             Fact::Asked { request, what: Request::Read } => write!(f, "client asks #{request}: read"),
             Fact::Answered { request, answer } => write!(f, "client is told #{request}: {answer:?}"),
+            Fact::Viewed { view } => {
+                write!(f, "{} leads", view.member)?;
+                let mut reasons =
+                    view.nodes.iter().filter_map(|(name, node)| Some((name, node.waiting.first()?)));
+                reasons.try_for_each(|(name, why)| write!(f, "; {name}: {why}"))
+            }
             Fact::Trouble { what } => write!(f, ">  {what}"),
         }
     }

@@ -22,6 +22,7 @@ mod healthy;
 mod identity;
 mod insists;
 mod intent;
+mod judged;
 mod linear;
 mod log;
 mod plans;
@@ -124,6 +125,7 @@ pub fn all() -> Vec<Box<dyn Checker>> {
         Box::<acknowledged::Acknowledged>::default(),
         Box::<linear::Linear>::default(),
         Box::<explained::Explained>::default(),
+        Box::<judged::Judged>::default(),
         Box::<insists::Insists>::default(),
         Box::<record::Record>::default(),
     ]

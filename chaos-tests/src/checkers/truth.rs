@@ -48,6 +48,7 @@ impl Truth {
             | Fact::Looked { .. }
             | Fact::Applied { .. }
             | Fact::Installed { .. }
+            | Fact::Viewed { .. }
             | Fact::Asked { .. }
             | Fact::Answered { .. }
             | Fact::Trouble { .. } => {}

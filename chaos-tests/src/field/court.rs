@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn every_checker_judges_real_runs_or_the_guide_says_why_not() {
         let all: BTreeSet<&str> = all().iter().map(|checker| checker.name()).collect();
-        let unused = ["deposed", "drained", "healthy"];
+        let unused = ["deposed", "drained", "healthy", "judged"];
         assert_eq!(all, USED.into_iter().chain(unused).collect());
         let guide = include_str!("../../../docs/CHAOS.md");
         for name in unused {

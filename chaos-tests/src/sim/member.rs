@@ -29,6 +29,9 @@ use tokio::time::{Instant, MissedTickBehavior};
 /// How often silence is looked for: twice the product's step, which costs 20 ms of detection and halves the work.
 const EARS_TICK: Duration = Duration::from_millis(20);
 
+/// How often the checkers read a member's view. Nobody else does here.
+const VIEW_EVERY: Duration = Duration::from_secs(1);
+
 /// What a client asks a member for.
 #[derive(Debug)]
 pub enum Call {
@@ -170,7 +173,8 @@ impl Body {
         let counters = Arc::clone(&heard);
         let ears = Ears::of(|commands, batches| listen(world.clone(), member, commands, batches, counters));
         let Ok(metrics) = Metrics::new("sim", member) else { return "no metrics".to_owned() };
-        let (view, _viewed) = watch::channel(Arc::new(View::default()));
+        let (view, viewed) = watch::channel(Arc::new(View::default()));
+        tokio::spawn(show(world.clone(), viewed));
         let (_stop, stop) = watch::channel(false);
         // Nobody asks here what the brain would do.
         let (_, questions) = mpsc::channel(1);
@@ -185,6 +189,7 @@ impl Body {
             seal: self.setup.seal.clone(),
             metrics,
             view,
+            view_every: VIEW_EVERY,
             me: member,
             domain: format!("room-{member}"),
             tape: Tape::none(),
@@ -247,6 +252,16 @@ impl Body {
                     });
                 });
             }
+        }
+    }
+}
+
+/// Shows the checkers each view of a leader.
+async fn show(world: World, mut viewed: watch::Receiver<Arc<View>>) {
+    while viewed.changed().await.is_ok() {
+        let view = Arc::clone(&viewed.borrow_and_update());
+        if view.leads.is_some() {
+            world.with(|inner| inner.fact(Fact::Viewed { view }));
         }
     }
 }

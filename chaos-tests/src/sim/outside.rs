@@ -13,7 +13,7 @@ use crate::checkers::{Deed, Fact};
 use fencing::{Act, DriverError, Look, PowerDriver, Weight};
 use policies::{
     Check, ClusterState, Finding, Identity, LogIndex, MemberId, Millis, Node, NodeId, Permit, Power, Probe,
-    Provider, Refusal,
+    ProbeFault, Provider, Refusal,
 };
 use provisioning::{ProviderError, State, Wish};
 use std::sync::Arc;
@@ -62,9 +62,15 @@ impl Outside for SimOutside {
         Ok(self.clone())
     }
 
+    fn may_ping(&self) -> bool {
+        true
+    }
+
     async fn ask(&self, probe: &Probe, _about: About, count: u32, interval: Duration) -> Answer {
         let (Some(name), end) = (&probe.tcp, Instant::now() + interval * count) else { return Answer::Mute };
-        let Ok(node) = name.parse::<NodeId>() else { return Answer::CouldNotAsk(name.clone()) };
+        let Ok(node) = name.parse::<NodeId>() else {
+            return Answer::CouldNotAsk(ProbeFault::Unresolved, name.clone());
+        };
         for _ in 0..count {
             let (answer, answered) = oneshot::channel();
             let member = self.member;

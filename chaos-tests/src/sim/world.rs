@@ -237,6 +237,7 @@ impl Inner {
             Fact::Struck { .. }
             | Fact::Looked { .. }
             | Fact::Installed { .. }
+            | Fact::Viewed { .. }
             | Fact::Asked { .. }
             | Fact::Answered { .. } => {}
         }

@@ -21,8 +21,7 @@ impl World<'_> {
             leader.and_then(|leader| patient.eyes.get(leader)).is_some_and(|eye| eye.is_silent(false));
         let counts = match self.standing(node).map(|standing| &standing.duty) {
             _ if self.now < patient.recent_until => true,
-            Some(Duty::Protected(_)) => patient.expected && (failed || silent),
-            Some(Duty::Spare) => patient.expected && failed,
+            Some(Duty::Protected(_) | Duty::Spare) => patient.expected && (failed || silent),
             Some(Duty::Cut | Duty::Aside) | None => false,
         };
         self.count(node, counts);

@@ -1,5 +1,6 @@
 //! What a run knows of one node, of one member, and of one member's eye on one node.
 
+use crate::doubt::{MassSilence, Tally, Witness};
 use crate::memory::Memory;
 use crate::plan::Verdict;
 use crate::sights::Local;
@@ -23,8 +24,8 @@ pub(super) struct Eye {
     pub(super) done: bool,
     /// Its kernel counts as mute although nobody asked.
     pub(super) assumed: bool,
-    /// Counts among the silent nodes of its member.
-    pub(super) silent: bool,
+    /// As what it counts in its member's tally.
+    pub(super) witness: Option<Witness>,
 }
 
 impl Eye {
@@ -67,9 +68,8 @@ pub(super) struct Patient {
 #[derive(Default)]
 pub(super) struct Watcher {
     pub(super) sees: bool,
-    pub(super) silent: u32,
-    pub(super) watched: u32,
-    pub(super) mass_silence: Option<Mono>,
+    pub(super) tally: Tally,
+    pub(super) mass_silence: MassSilence,
     pub(super) doubt: Option<SelfDoubt>,
     pub(super) settles: bool,
 }
@@ -106,6 +106,7 @@ impl Patient {
             domain: domain.clone(),
             doubt: None,
             sights: BTreeMap::new(),
+            probe_faults: Default::default(),
         };
         let reports =
             members.iter().zip(domains).map(|(member, domain)| (*member, (report(*member, domain), Mono(0))));

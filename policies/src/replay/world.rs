@@ -1,14 +1,15 @@
 //! One run: the track under one set of policies. An event queue; only the node that a moment or a timer is about is
-//! looked at. The decisions are production's: [`Local::change`], [`doubt`], [`judge`], and in `gates.rs` the brakes.
+//! looked at. The decisions are production's: [`Local::change`], [`MassSilence`], [`judge`], and in `gates.rs` the brakes.
 
 use super::patient::{Eye, Patient, Watcher};
 use super::track::{Moment, Track, What};
 use super::{Doings, Trial};
+use crate::doubt::{DOUBT_SETTLES, MassSilence, Witness};
 use crate::flight::{Duty, Standing};
 use crate::judge::judge;
 use crate::plan::Verdict;
 use crate::policy::{Detection, Policy};
-use crate::sights::{DOUBT_SETTLES, Local, doubt};
+use crate::sights::Local;
 use crate::watch::Change;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -245,7 +246,9 @@ impl<'a> World<'a> {
                 }
             }
             What::Unwatched => {
-                self.change_eye(node, member, |eye| *eye = Eye { turn: eye.turn, ..Eye::default() });
+                self.change_eye(node, member, |eye| {
+                    *eye = Eye { turn: eye.turn, witness: eye.witness, ..Eye::default() }
+                });
                 self.recount(node);
             }
             What::Sees | What::Blind | What::Stands(_) => {}
@@ -340,11 +343,13 @@ impl<'a> World<'a> {
                 !patient.cut && patient.eyes.get(usize::from(member)).is_some_and(has_state)
             });
             if clear {
-                self.change_eye(node, member, |eye| *eye = Eye { turn: eye.turn, ..Eye::default() });
+                self.change_eye(node, member, |eye| {
+                    *eye = Eye { turn: eye.turn, witness: eye.witness, ..Eye::default() }
+                });
             }
         }
         if let Some(watcher) = self.watchers.get_mut(usize::from(member)) {
-            (watcher.sees, watcher.mass_silence, watcher.doubt) = (sees, None, None);
+            (watcher.sees, watcher.mass_silence, watcher.doubt) = (sees, MassSilence::default(), None);
         }
         // Another member may lead now, and the hold counts what the leader does not hear.
         for node in self.troubled.clone() {
@@ -394,7 +399,9 @@ impl<'a> World<'a> {
     /// A new life after it was cut off: nothing of the old one counts.
     fn begin_anew(&mut self, node: u32) {
         for member in 0..u8::try_from(self.watchers.len()).unwrap_or(u8::MAX) {
-            self.change_eye(node, member, |eye| *eye = Eye { turn: eye.turn, ..Eye::default() });
+            self.change_eye(node, member, |eye| {
+                *eye = Eye { turn: eye.turn, witness: eye.witness, ..Eye::default() }
+            });
         }
         self.pending.remove(&node);
         if let Some(patient) = self.patient(node) {
@@ -415,20 +422,8 @@ impl<'a> World<'a> {
         });
         let Some(patient) = self.patient(node) else { return };
         let expected = on_duty && !patient.fenced && !(patient.cut && patient.troubled == 0);
-        if std::mem::replace(&mut patient.expected, expected) == expected {
-            return;
-        }
-        for member in 0..u8::try_from(self.watchers.len()).unwrap_or(u8::MAX) {
-            self.recount_eye(node, member);
-            self.redoubt(member);
-            if let Some(watcher) = self.watchers.get_mut(usize::from(member)) {
-                match expected {
-                    true => watcher.watched += 1,
-                    false => watcher.watched = watcher.watched.saturating_sub(1),
-                }
-            }
-            self.redoubt(member);
-        }
+        patient.expected = expected;
+        self.recount_eyes(node);
         if !expected {
             self.pending.remove(&node);
         }
@@ -436,19 +431,19 @@ impl<'a> World<'a> {
 
     /// Counts the silent nodes of a member.
     fn recount_eye(&mut self, node: u32, member: u8) {
+        let is_spare = self.standing(node).is_some_and(|standing| standing.duty == Duty::Spare);
         let Some(patient) = self.patients.get_mut(node as usize) else { return };
         let (known, expected) = (patient.is_known(), patient.expected);
         let Some(eye) = patient.eyes.get_mut(usize::from(member)) else { return };
-        let silent = expected && eye.is_silent(known);
-        if std::mem::replace(&mut eye.silent, silent) == silent {
+        let witness = expected.then(|| Witness::of(is_spare, &patient.record.verdict, eye.is_silent(known)));
+        let before = std::mem::replace(&mut eye.witness, witness);
+        if before == witness {
             return;
         }
         self.redoubt(member);
         if let Some(watcher) = self.watchers.get_mut(usize::from(member)) {
-            match silent {
-                true => watcher.silent += 1,
-                false => watcher.silent = watcher.silent.saturating_sub(1),
-            }
+            before.into_iter().for_each(|witness| *watcher.tally.of(witness) -= 1);
+            witness.into_iter().for_each(|witness| *watcher.tally.of(witness) += 1);
         }
         self.redoubt(member);
     }
@@ -460,7 +455,7 @@ impl<'a> World<'a> {
             return;
         };
         let before = watcher.doubt.is_some();
-        watcher.doubt = doubt(&mut watcher.mass_silence, watcher.silent, watcher.watched, now);
+        watcher.doubt = watcher.mass_silence.doubt(watcher.tally, now);
         let ended = before && watcher.doubt.is_none();
         if watcher.doubt.is_some() && !std::mem::replace(&mut watcher.settles, true) {
             self.file(now + DOUBT_SETTLES, Timer::Settle(member));

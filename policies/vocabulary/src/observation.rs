@@ -81,14 +81,72 @@ pub struct FewPaths {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kernel {
-    /// Not asked yet, or the question is under way.
+    /// No result: the probe is under way, or has a [`ProbeFault`].
     Asking,
     /// It answers: the kernel lives.
     Answers,
     /// No answer to any question.
     Mute,
-    /// The inventory names nothing that could be asked.
+    /// The inventory names no probe, or none that this member can use.
     NoProbe,
+}
+
+/// Why a probe says nothing about its node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProbeFault {
+    PingNotPermitted,
+    /// Rejected by a firewall that is not the node's own.
+    Filtered,
+    Unresolved,
+    NoRoute,
+    /// The member ran out of something, such as file descriptors.
+    Local,
+}
+
+impl ProbeFault {
+    /// True if the same fault may be why no heartbeat arrives. The member then casts no vote; otherwise only the probe is
+    /// unusable, and the node is judged without it.
+    pub fn explains_silence(self) -> bool {
+        match self {
+            ProbeFault::NoRoute | ProbeFault::Local => true,
+            ProbeFault::PingNotPermitted | ProbeFault::Filtered | ProbeFault::Unresolved => false,
+        }
+    }
+}
+
+impl fmt::Display for ProbeFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            ProbeFault::PingNotPermitted => {
+                "ping is not permitted (grant CAP_NET_RAW, or set sysctl net.ipv4.ping_group_range)"
+            }
+            ProbeFault::Filtered => {
+                "a firewall on the way rejects the probe (allow it, or probe another port)"
+            }
+            ProbeFault::Unresolved => {
+                "the probe's address does not resolve (correct it, or use an IP address)"
+            }
+            ProbeFault::NoRoute => "no route to the node (check the network)",
+            ProbeFault::Local => "the probe cannot be sent (see the member's log)",
+        })
+    }
+}
+
+/// What keeps one member from probing. Kept apart from [`Sight`], which enters the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ProbeFaults {
+    /// Known before any node is silent.
+    pub ping_denied: bool,
+    /// Silent nodes of which no probe says anything.
+    pub nodes: BTreeMap<NodeId, ProbeFault>,
+}
+
+impl ProbeFaults {
+    pub fn is_empty(&self) -> bool {
+        !self.ping_denied && self.nodes.is_empty()
+    }
 }
 
 /// What a sight means for the verdict.
@@ -218,4 +276,6 @@ pub struct Report {
     pub doubt: Option<SelfDoubt>,
     /// Every node that it watches.
     pub sights: BTreeMap<NodeId, Sight>,
+    #[serde(default, skip_serializing_if = "ProbeFaults::is_empty")]
+    pub probe_faults: ProbeFaults,
 }

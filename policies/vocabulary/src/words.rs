@@ -29,8 +29,8 @@ macro_rules! name {
     ($(#[$doc:meta])* $type:ident) => {
         $(#[$doc])*
         #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-        #[serde(try_from = "String", into = "String")]
-        pub struct $type(String);
+        #[serde(try_from = "String")]
+        pub struct $type(std::sync::Arc<str>);
 
         impl $type {
             /// The name as text.
@@ -41,18 +41,18 @@ macro_rules! name {
         impl FromStr for $type {
             type Err = BadName;
             fn from_str(text: &str) -> Result<Self, BadName> {
-                check_name(text).map(|()| $type(text.to_owned()))
+                check_name(text).map(|()| $type(text.into()))
             }
         }
         impl TryFrom<String> for $type {
             type Error = BadName;
             fn try_from(text: String) -> Result<Self, BadName> {
-                check_name(&text).map(|()| $type(text))
+                check_name(&text).map(|()| $type(text.into()))
             }
         }
         impl From<$type> for String {
             fn from(name: $type) -> String {
-                name.0
+                name.as_str().to_owned()
             }
         }
         impl fmt::Display for $type {
@@ -103,7 +103,7 @@ pub const DEFAULT_POLICY: &str = "cautious";
 
 impl Default for PolicyId {
     fn default() -> Self {
-        PolicyId(DEFAULT_POLICY.to_owned())
+        PolicyId(DEFAULT_POLICY.into())
     }
 }
 

@@ -182,6 +182,7 @@ fn seen(facts: Facts<'_>, name: &NodeId) -> Section {
         .flat_map(|node| &node.sights)
         .map(|(member, sight)| Line::now(format!("{member}: {sight}")))
         .collect();
+    lines.extend(view.into_iter().flat_map(|node| node.probe_warnings()).map(Line::now));
     for (member, view) in &facts.view.members {
         if let Some(doubt) = &view.doubt {
             lines.push(Line::now(format!("{member} does not count: {doubt}")));

@@ -219,6 +219,12 @@ impl Facts<'_> {
                 add(format!("node/{name}"), what);
             }
         }
+        for (name, view) in &self.view.nodes {
+            // A node that carries nothing may be off, and then have no route or name.
+            if !view.probe_faults.is_empty() && self.state.instance_on(name).is_some() {
+                add(format!("node/{name}"), view.probe_warnings().join("; "));
+            }
+        }
         for (member, view) in &self.view.members {
             if view.report_age > policies::REPORT_AGE_MAX {
                 let age = Millis::secs(view.report_age.0 / 1000);

@@ -233,6 +233,7 @@ fn without_others(reason: Waiting) -> Waiting {
         | Waiting::MembersDoubt { .. }
         | Waiting::DomainsTooFew { .. }
         | Waiting::AskingKernel
+        | Waiting::CannotProbe { .. }
         | Waiting::NeverHeard
         | Waiting::Gray { .. }
         | Waiting::Hold { .. }

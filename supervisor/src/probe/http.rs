@@ -4,7 +4,6 @@
 //! redirect, read the answer's body, speak TLS, or take more of an answer than its head.
 
 use policies::HttpUrl;
-use std::io;
 use std::pin::pin;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
@@ -13,23 +12,10 @@ use tokio::time::{Instant, timeout_at};
 const HEAD_BYTES_MAX: usize = 8192;
 const HEADERS_MAX: usize = 64;
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Got {
-    Status(u16),
-    /// The node was reached, and no answer of HTTP came.
-    NoAnswer,
-}
-
-/// Asks once.
-///
-/// # Errors
-/// If there was no connection.
-pub(super) async fn get(url: &HttpUrl, deadline: Instant) -> io::Result<Got> {
-    let connected = timeout_at(deadline, TcpStream::connect((url.host(), url.port()))).await;
-    let stream = connected.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
-    let answer = timeout_at(deadline, exchange(url, stream)).await;
-    // What breaks once we are connected breaks at the node.
-    Ok(answer.ok().and_then(Result::ok).map_or(Got::NoAnswer, Got::Status))
+/// Any status below 500 counts, also "not found", "log in first" and a redirect: the path may simply be written wrongly, and no
+/// node is to be fenced for that. What breaks once we are connected breaks at the node.
+pub(super) async fn works(url: &HttpUrl, stream: TcpStream, deadline: Instant) -> bool {
+    matches!(timeout_at(deadline, exchange(url, stream)).await, Ok(Ok(0..500)))
 }
 
 async fn exchange(url: &HttpUrl, stream: TcpStream) -> Result<u16, Box<dyn std::error::Error + Send + Sync>> {

@@ -14,4 +14,5 @@ mod daemon;
 mod initiators;
 mod real {
     mod firmware;
+    mod probes;
 }

@@ -85,7 +85,7 @@ struct Member {
     /// Nodes that it neither hears nor reaches.
     cut_off: BTreeSet<NodeId>,
     /// Nodes that it cannot ask, for reasons of its own.
-    cannot_ask: BTreeSet<NodeId>,
+    cannot_ask: BTreeMap<NodeId, ProbeFault>,
     up: bool,
     /// Entries do not reach it; it will get a snapshot.
     lags: bool,
@@ -343,13 +343,13 @@ impl World {
         Ok(())
     }
 
-    fn kernel_answers(&self, member: MemberId, node: &NodeId) -> Option<bool> {
-        let member = self.members.get(&member)?;
-        if member.cannot_ask.contains(node) {
-            return None;
+    fn kernel_answers(&self, member: MemberId, node: &NodeId) -> Result<bool, ProbeFault> {
+        let member = self.members.get(&member).ok_or(ProbeFault::Local)?;
+        if let Some(fault) = member.cannot_ask.get(node) {
+            return Err(*fault);
         }
         let machine = self.machines.get(node);
-        Some(!member.cut_off.contains(node) && machine.is_some_and(Machine::kernel_answers))
+        Ok(!member.cut_off.contains(node) && machine.is_some_and(Machine::kernel_answers))
     }
 
     /// An entry reaches the log, unless its proposer has lost the right to propose.
@@ -491,7 +491,7 @@ impl Member {
     fn new(id: MemberId, life: u64, now: u64, domain: &str) -> Self {
         let engine = Engine::new(id, BootId(100 * id.0 + life), domain);
         let watch = Watch::new(Mono(now + 1_000_000 * id.0));
-        let (cut_off, cannot_ask) = (BTreeSet::new(), BTreeSet::new());
+        let (cut_off, cannot_ask) = (BTreeSet::new(), BTreeMap::new());
         Member {
             engine,
             watch,

@@ -554,7 +554,10 @@ fn member(world: &mut World, id: MemberId, what: &[&str]) -> Result<(), String> 
             member.cut_off.insert(parse(node)?);
         }
         ["cannot", "ask", node] => {
-            member.cannot_ask.insert(parse(node)?);
+            member.cannot_ask.insert(parse(node)?, ProbeFault::NoRoute);
+        }
+        ["may", "not", "ping", node] => {
+            member.cannot_ask.insert(parse(node)?, ProbeFault::PingNotPermitted);
         }
         ["recovers"] => {
             member.cut_off.clear();

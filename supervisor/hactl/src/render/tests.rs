@@ -114,6 +114,7 @@ fn what_stands_ready() {
     story.view.nodes.insert(
         name("n4"),
         NodeView {
+            probe_faults: Default::default(),
             power: Some((Some(Power::On), Millis(900))),
             sights: [(MemberId(1), hot)].into(),
             ..NodeView::default()

@@ -1,0 +1,98 @@
+//! When a member distrusts its own hearing, and when that ends.
+//!
+//! A member in doubt casts no vote, so nodes that stay silent for good must not keep its doubt alive: nothing would ever be judged
+//! again. A node that is judged failed explains its own silence. Spares can start a doubt and cannot prolong it, because people
+//! switch them off. Only silence of most nodes that carry instances lasts until they are heard or an operator acts.
+
+use crate::plan::Verdict;
+use vocabulary::{Millis, Mono, SelfDoubt};
+
+/// A member doubts itself when more than half of its nodes, and at least this many, are silent for it. Lower: two
+/// nodes that die together make a small cluster doubt itself. Higher: a member that lost its network reports deaths.
+const DOUBT_SILENT_MIN: u32 = 3;
+/// After most nodes were silent at once they come back one by one: a switch that restarts brings up its ports over
+/// seconds. For this long after the last moment of mass silence a member doubts itself about those that are missing.
+/// Lower: nodes that are about to return are fenced. Higher: one that really died in the event waits longer.
+pub(crate) const DOUBT_SETTLES: Millis = Millis(30_000);
+
+/// What a node that should be alive says about a member's hearing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Witness {
+    ActiveHeard,
+    ActiveSilent,
+    SpareHeard,
+    SpareSilent,
+    /// Silent, and judged failed.
+    Failed,
+}
+
+impl Witness {
+    pub(crate) fn of(is_spare: bool, verdict: &Verdict, is_silent: bool) -> Self {
+        match (is_spare, is_silent) {
+            (_, true) if matches!(verdict, Verdict::Failed(_)) => Witness::Failed,
+            (false, false) => Witness::ActiveHeard,
+            (false, true) => Witness::ActiveSilent,
+            (true, false) => Witness::SpareHeard,
+            (true, true) => Witness::SpareSilent,
+        }
+    }
+}
+
+/// How many witnesses of each kind a member has.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Tally {
+    active_heard: u32,
+    active_silent: u32,
+    spare_heard: u32,
+    spare_silent: u32,
+    failed: u32,
+}
+
+impl Tally {
+    pub(crate) fn of(&mut self, witness: Witness) -> &mut u32 {
+        match witness {
+            Witness::ActiveHeard => &mut self.active_heard,
+            Witness::ActiveSilent => &mut self.active_silent,
+            Witness::SpareHeard => &mut self.spare_heard,
+            Witness::SpareSilent => &mut self.spare_silent,
+            Witness::Failed => &mut self.failed,
+        }
+    }
+}
+
+/// True if losing so many nodes at once makes a member doubt itself.
+pub(crate) fn is_mass_silence(silent: u32, watched: u32) -> bool {
+    silent * 2 > watched && silent >= DOUBT_SILENT_MIN
+}
+
+/// What a member remembers of mass silence.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct MassSilence {
+    /// When the doubt ends unless it is prolonged; `None`: there is none.
+    until: Option<Mono>,
+    /// Most nodes were silent at the last look. One silence starts one doubt.
+    lasts: bool,
+}
+
+impl MassSilence {
+    /// Whether the member doubts itself now.
+    pub(crate) fn doubt(&mut self, tally: Tally, now: Mono) -> Option<SelfDoubt> {
+        let heard = tally.active_heard + tally.spare_heard;
+        let unexplained = tally.active_silent + tally.spare_silent;
+        let silent = unexplained + tally.failed;
+        // Doubt ends when most nodes are heard, not when a fence leaves fewer that could be silent.
+        let most = unexplained > heard && (self.until.is_some() || silent >= DOUBT_SILENT_MIN);
+        let begins = !self.lasts && self.until.is_none();
+        let is_deaf = heard == 0 || tally.active_silent > tally.active_heard;
+        if most && (begins || is_deaf) {
+            self.until = Some(now + DOUBT_SETTLES);
+        }
+        self.lasts = most;
+        self.until = self.until.filter(|until| silent > 0 && now < *until);
+        let watched = silent + heard;
+        self.until.map(|_| match most {
+            true => SelfDoubt::MostNodesSilent { silent, watched },
+            false => SelfDoubt::NotAllBack { silent, watched },
+        })
+    }
+}

@@ -1,0 +1,78 @@
+//! Gauges for what hinders detection. Nothing of this is in the committed state, so they are set from the member's view.
+
+use super::{MetricsError, add, word};
+use policies::{View, Waiting};
+use prometheus::{IntGaugeVec, Opts, Registry};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Detection {
+    probe_faults: IntGaugeVec,
+    unjudged: IntGaugeVec,
+}
+
+impl Detection {
+    pub(super) fn new(registry: &Registry) -> Result<Self, MetricsError> {
+        let gauges = |name, help| add(registry, IntGaugeVec::new(Opts::new(name, help), &["node", "reason"]));
+        Ok(Detection {
+            probe_faults: gauges(
+                "ha_node_probe_fault",
+                "1 if this member cannot use a probe of the node, and why.",
+            )?,
+            unjudged: gauges(
+                "ha_node_unjudged",
+                "1 if members miss the node and reach no verdict, and why; told by the leader.",
+            )?,
+        })
+    }
+
+    pub(crate) fn show(&self, view: &View) {
+        self.probe_faults.reset();
+        self.unjudged.reset();
+        for (name, node) in &view.nodes {
+            if let Some(fault) = node.probe_faults.get(&view.member) {
+                self.probe_faults.with_label_values(&[name.as_str(), &word(fault)]).set(1);
+            }
+            for why in node.waiting.iter().filter(|why| delays_verdict(why)) {
+                self.unjudged.with_label_values(&[name.as_str(), &word(why)]).set(1);
+            }
+        }
+    }
+}
+
+fn delays_verdict(why: &Waiting) -> bool {
+    matches!(
+        why,
+        Waiting::AskingKernel
+            | Waiting::CannotProbe { .. }
+            | Waiting::NeverHeard
+            | Waiting::MembersDoubt { .. }
+            | Waiting::MembersDisagree { .. }
+            | Waiting::DomainsTooFew { .. }
+    )
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use policies::{MemberId, NodeView, ProbeFault};
+
+    pub(crate) fn view() -> View {
+        let (member, fault) = (MemberId(1), ProbeFault::NoRoute);
+        let waiting = vec![Waiting::CannotProbe { fault, after: None }];
+        let node = NodeView { probe_faults: [(member, fault)].into(), waiting, ..NodeView::default() };
+        View { member, nodes: [("n1".parse().unwrap(), node)].into(), ..View::default() }
+    }
+
+    #[test]
+    fn a_fault_is_shown_until_it_ends() {
+        let registry = Registry::new();
+        let detection = Detection::new(&registry).unwrap();
+        let text = |view| {
+            detection.show(&view);
+            prometheus::TextEncoder::new().encode_to_string(&registry.gather()).unwrap()
+        };
+        assert!(text(view()).contains(r#"ha_node_probe_fault{node="n1",reason="no_route"} 1"#));
+        assert!(text(view()).contains(r#"ha_node_unjudged{node="n1",reason="cannot_probe"} 1"#));
+        assert_eq!(text(View::default()), "");
+    }
+}

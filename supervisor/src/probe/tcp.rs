@@ -1,0 +1,43 @@
+//! One TCP connection attempt, on a socket that can still be asked why it failed.
+
+use super::reply::{self, Reply};
+use policies::ProbeFault;
+use socket2::{Domain, Socket, Type};
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use tokio::io::Interest;
+use tokio::net::TcpStream;
+
+/// The reply, and the connection if there is one. An error is this member's own.
+pub(super) async fn connect(to: SocketAddr) -> io::Result<(Reply, Option<TcpStream>)> {
+    let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
+    reply::prepare(&socket, to.ip())?;
+    if let Err(error) = socket.connect(&to.into())
+        && error.raw_os_error() != Some(nix::libc::EINPROGRESS)
+    {
+        return Err(error);
+    }
+    let stream = TcpStream::from_std(socket.into())?;
+    let outcome = || {
+        // In this order: the kernel queues the message before it sets the error, and reading the queue clears the error.
+        let error = stream.take_error()?;
+        match reply::queued(&stream, to.ip())?.or(error.as_ref().map(without_sender)) {
+            Some(reply) => Ok((reply, false)),
+            None if stream.peer_addr().is_ok() => Ok((Reply::Alive, true)),
+            None => Err(io::Error::from(ErrorKind::WouldBlock)),
+        }
+    };
+    let (reply, connected) = stream.async_io(Interest::WRITABLE | Interest::ERROR, outcome).await?;
+    Ok((reply, connected.then_some(stream)))
+}
+
+fn without_sender(error: &io::Error) -> Reply {
+    match error.kind() {
+        // A reset comes from the node's kernel (RFC 9293 §3.5.2).
+        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => Reply::Alive,
+        ErrorKind::TimedOut => Reply::Nothing,
+        ErrorKind::NetworkUnreachable => Reply::Returned(ProbeFault::NoRoute, error.to_string()),
+        // An old kernel queues no ICMP errors for TCP. The node's own firewall may have sent this one.
+        _ => Reply::Returned(ProbeFault::Filtered, error.to_string()),
+    }
+}
