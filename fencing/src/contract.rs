@@ -5,6 +5,10 @@
 //! bring a [`Rig`], a device with moods; the table is the same for all.
 //! What it never does: running in production.
 
+mod firmware;
+
+pub use firmware::Firmware;
+
 use crate::fence::carry_out;
 use crate::power::{Act, PowerDriver};
 use std::future::{Future, poll_fn};
@@ -52,6 +56,11 @@ pub trait Rig {
     /// A new device in that mood, reporting [`GUID`]: a driver for it, and what tells the commands that it has received so far,
     /// repetitions included.
     fn device(&self, mood: Mood) -> impl Future<Output = (impl PowerDriver, impl Fn() -> Vec<Act>)>;
+
+    /// What each row may take beyond the usual time, for devices that are slow in every mood.
+    fn extra_time(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// True if somebody else owns the power, and has to be told also that a node which is off is to stay so.
     fn has_owner(&self) -> bool {
@@ -207,7 +216,7 @@ async fn broken(rig: &impl Rig, case: Case) -> Option<String> {
         (Act::Off, Mood::AlreadyOff, true) => (Want::Off, true),
         (Act::On | Act::Off | Act::SoftOff | Act::Interrupt, _, _) => (want, commanded),
     };
-    let (lease, deadline) = (Lease::of(checks), Instant::now() + CASE_TIME);
+    let (lease, deadline) = (Lease::of(checks), Instant::now() + CASE_TIME + rig.extra_time());
     let outcome = carry_out(&driver, act, &expected, &lease, deadline).await;
     let commands = commands();
     let only_this = commands.iter().all(|command| *command == act);

@@ -5,7 +5,7 @@
 //! What it never does: believing an acknowledgement, resetting or cycling, reporting Refused once the command may
 //! have reached the device.
 
-use crate::power::{Act, DriverError, Look, PowerDriver, Weight};
+use crate::power::{Act, DriverError, LOOK_PAUSE_MAX, Look, PowerDriver, Weight};
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{Doubt, Identity, Millis, Outcome, Permit, Power, Refusal, Seen};
@@ -194,12 +194,25 @@ async fn switch(
         Ok(()) => driver.act(wish.act(), permit, act_deadline).await,
         Err(refusal) => Err(DriverError::NotPermitted(refusal)),
     };
+    let mut unconfirmed = None;
     match acted {
         Ok(()) => {}
-        Err(error) if error.may_have_happened() => tracing::debug!(%error, "switch power, looking on"),
+        Err(error) if error.may_have_happened() => {
+            tracing::debug!(%error, "switch power, looking on");
+            unconfirmed = Some(error);
+        }
         Err(error) => return Outcome::Refused(error.into()),
     }
-    look_until(driver, identity, wish, started, deadline).await
+    match (look_until(driver, identity, wish, started, deadline).await, unconfirmed) {
+        // `NotSeen` says that the device took the command, and this one may never have arrived.
+        (Outcome::Unknown(Doubt::NotSeen { waited, .. }), Some(DriverError::NoAnswer { .. })) => {
+            Outcome::Unknown(Doubt::NoAnswer { waited })
+        }
+        (Outcome::Unknown(Doubt::NotSeen { waited, last }), Some(answer)) => {
+            Outcome::Unknown(Doubt::NotSeen { waited, last: format!("{last} ({answer})") })
+        }
+        (outcome, _) => outcome,
+    }
 }
 
 /// Looks until what is wished was read twice in a row (off) or once (on), each time in an exchange of its own. A look without
@@ -215,6 +228,7 @@ async fn look_until(
     let mut last: Option<String> = None;
     let mut seen_before = false;
     loop {
+        let asked = Instant::now();
         match driver.look(deadline).await {
             Ok(look) if look.identity != *identity => {
                 last = Some("another machine's BMC".to_owned());
@@ -242,7 +256,8 @@ async fn look_until(
             }
             Err(error) => tracing::debug!(%error, "look at power, trying again"),
         }
-        let pause = driver.pause(started.elapsed());
+        // A device that needs long for an answer gets as long to rest.
+        let pause = driver.pause(started.elapsed()).max(asked.elapsed().min(LOOK_PAUSE_MAX));
         if Instant::now() + pause >= deadline {
             return Outcome::Unknown(match last {
                 Some(last) => Doubt::NotSeen { waited: waited(), last },

@@ -16,6 +16,8 @@ use vocabulary::{Identity, Permit, Power};
 /// Longest time in which Ironic takes a command: four calls, one of which may wait for the node's lock, which Ironic itself does
 /// for two or three seconds before it says no.
 const ACT_MAX: Duration = Duration::from_secs(10);
+/// Time for a reading from Ironic's database: a log-in at Keystone and one call.
+const LOOK_MAX: Duration = Duration::from_secs(5);
 /// How Ironic's own words for a change of power that failed begin (`ironic/conductor/utils.py`).
 const POWER_FAILED: &str = "Failed to change power state";
 
@@ -166,6 +168,10 @@ impl PowerDriver for Ironic {
         let look = bmc.look(deadline).await?;
         let weight = if self.told().is_left_alone { Weight::Lasts } else { Weight::Read };
         Ok(Look { weight, ..look })
+    }
+
+    fn look_max(&self) -> Duration {
+        self.bmc().map_or(LOOK_MAX, Bmc::look_max)
     }
 
     fn act_max(&self) -> Duration {

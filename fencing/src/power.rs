@@ -12,18 +12,19 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{FenceDevice, Identity, Millis, Permit, Power, Refusal};
 
-/// Longest time given to a command, and never more than half of what is left: a device that obeys but does not answer must
-/// still be looked at, and soon. Enough for five transmissions by the IPMI driver.
+/// Time for a command, unless the driver has a limit of its own.
 const ACT_MAX: Duration = Duration::from_secs(3);
-/// A look comes at the latest this fraction of the time waited so far after the one before: what we add to the
-/// device's own delay is at most 1.6 % of it. Smaller: the reading is older when it comes. Larger: more load on the
-/// BMC.
-const LOOK_FRACTION: u32 = 64;
-/// Shortest time between two looks. With [`LOOK_FRACTION`] a driver sees at most 64 looks in the first 256 ms and
-/// then fewer; a BMC's processor is small.
-const LOOK_PAUSE_MIN: Duration = Duration::from_millis(4);
-/// Longest time between two looks, reached after 16 s.
-const LOOK_PAUSE_MAX: Duration = Duration::from_millis(250);
+/// Time for a reading outside a fence, unless the driver has a limit of its own.
+const LOOK_MAX: Duration = Duration::from_secs(2);
+/// The first pause after a command. It doubles up to [`LOOK_PAUSE`], so a device that switches at once is seen at once.
+const LOOK_PAUSE_FIRST: Duration = Duration::from_millis(10);
+/// The pause during the first 1.6 s. Higher: it adds to every failover. Lower: more load on the BMC, and some crash under
+/// load (Ironic, `conf/ipmi.py`, `min_command_interval`).
+const LOOK_PAUSE: Duration = Duration::from_millis(50);
+/// After that the pause is this fraction of the time waited, which adds 3 % to the device's own delay.
+const LOOK_FRACTION: u32 = 32;
+/// Longest pause between two looks, reached after 32 s.
+pub(crate) const LOOK_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Look {
@@ -65,6 +66,11 @@ pub trait PowerDriver: Send + Sync {
     /// [`DriverError`]; at the latest at the deadline.
     fn look(&self, deadline: Instant) -> impl Future<Output = Result<Look, DriverError>> + Send;
 
+    /// The time that a reading outside a fence may take, log-in included, before the device counts as not answering.
+    fn look_max(&self) -> Duration {
+        LOOK_MAX
+    }
+
     /// The longest time in which it takes what it is asked to do, not in which it does it.
     fn act_max(&self) -> Duration {
         ACT_MAX
@@ -72,7 +78,7 @@ pub trait PowerDriver: Send + Sync {
 
     /// The pause before the next look, after so long a wait: it grows, for a BMC's processor is small.
     fn pause(&self, waited: Duration) -> Duration {
-        (waited / LOOK_FRACTION).clamp(LOOK_PAUSE_MIN, LOOK_PAUSE_MAX)
+        (waited / LOOK_FRACTION).clamp(waited.clamp(LOOK_PAUSE_FIRST, LOOK_PAUSE), LOOK_PAUSE_MAX)
     }
 
     /// Asks the device to do it. `Ok` means that the device accepted, nothing more. The permit is checked right
@@ -146,6 +152,18 @@ pub enum DriverError {
 }
 
 impl DriverError {
+    /// The error of a step before a power command. Whatever became of that step, the command was not sent.
+    pub(crate) fn before_power(self) -> DriverError {
+        match self {
+            DriverError::NoAnswer { .. } => DriverError::Unreachable { what: self.to_string(), source: None },
+            DriverError::Unclear(why) => DriverError::Refused(why),
+            DriverError::NotPermitted(_)
+            | DriverError::Unreachable { .. }
+            | DriverError::NotAdmitted(_)
+            | DriverError::Refused(_) => self,
+        }
+    }
+
     /// True if the device may have done what it was asked, although there was no good answer.
     pub fn may_have_happened(&self) -> bool {
         match self {
@@ -220,6 +238,27 @@ impl PowerDriver for Bmc {
         }
     }
 
+    fn look_max(&self) -> Duration {
+        match self {
+            Bmc::Ipmi(bmc) => bmc.look_max(),
+            Bmc::Redfish(system) => system.look_max(),
+        }
+    }
+
+    fn act_max(&self) -> Duration {
+        match self {
+            Bmc::Ipmi(bmc) => bmc.act_max(),
+            Bmc::Redfish(system) => system.act_max(),
+        }
+    }
+
+    fn pause(&self, waited: Duration) -> Duration {
+        match self {
+            Bmc::Ipmi(bmc) => bmc.pause(waited),
+            Bmc::Redfish(system) => system.pause(waited),
+        }
+    }
+
     async fn act(&self, act: Act, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
         match self {
             Bmc::Ipmi(bmc) => bmc.act(act, permit, deadline).await,
@@ -271,6 +310,13 @@ impl PowerDriver for Driver {
         match self {
             Driver::Bmc(bmc) => bmc.look(deadline).await,
             Driver::Ironic(ironic) => ironic.look(deadline).await,
+        }
+    }
+
+    fn look_max(&self) -> Duration {
+        match self {
+            Driver::Bmc(bmc) => bmc.look_max(),
+            Driver::Ironic(ironic) => ironic.look_max(),
         }
     }
 

@@ -119,7 +119,7 @@ fn main() {
     println!("{nodes} nodes, median of {ROUNDS}");
     println!("tick                    {:?}", median(|| timed(|| leader.input(Input::Tick))));
     let n: NodeId = "n00001".parse().expect("a name");
-    let read = || Input::PowerRead { node: n.clone(), power: Some(Power::On) };
+    let read = || Input::PowerRead { node: n.clone(), power: Some(Power::On), took: policies::Millis(0) };
     println!("power reading           {:?}", median(|| timed(|| leader.input(read()))));
     let now = Now { mono: Mono(leader.now), wall: Wall(leader.now) };
     println!("view                    {:?}", median(|| timed(|| leader.engine.view(now))));

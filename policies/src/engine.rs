@@ -58,6 +58,8 @@ pub enum Input {
         node: NodeId,
         /// The reading; `None`: no answer.
         power: Option<Power>,
+        /// Time since the BMC was asked: the reading may be that old.
+        took: Millis,
     },
     /// A provider was asked beforehand for what a failover will need.
     Checked {
@@ -241,10 +243,10 @@ impl Engine {
                 self.sights.answered(&node, answers, without_after, now);
             }
             Input::MayPing(may) => self.sights.probe_faults.ping_denied = !may,
-            Input::PowerRead { node, power } => {
+            Input::PowerRead { node, power, took } => {
                 // Of one that was deleted meanwhile, nobody wants to know.
                 if self.state.nodes.contains_key(&node) {
-                    self.memory.powers.insert(node, (power, now));
+                    self.memory.take_power(node, power, took, now);
                 }
             }
             Input::Checked { check, finding } => self.memory.checks.answered(&check, finding, now),
@@ -307,7 +309,7 @@ impl Engine {
             }
         };
         if let Some(intent) = self.state.any_intent(token) {
-            self.memory.powers.insert(intent.action.node().clone(), (Some(power), now));
+            self.memory.take_power(intent.action.node().clone(), Some(power), Millis(0), now);
         }
     }
 
@@ -486,7 +488,7 @@ impl Engine {
     }
 
     pub(crate) fn power_reading(&self, node: &NodeId) -> Option<(Option<Power>, Mono)> {
-        self.memory.powers.get(node).copied()
+        self.memory.powers.get(node).map(|last| (last.power, last.asked))
     }
 
     pub(crate) fn checks(&self, now: Mono) -> Vec<Checked> {
@@ -579,11 +581,29 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_reading_is_no_evidence_of_death_and_replaces_no_newer_one() {
+        let mut engine = Engine::new(MemberId(1), BootId(1), "room");
+        let n1: NodeId = "n1".parse().unwrap();
+        described(&mut engine, 1, Some("sealed:a"));
+        let mut read = |at, took, power| {
+            let input = Input::PowerRead { node: n1.clone(), power: Some(power), took: Millis(took) };
+            engine.handle(Now { mono: Mono(at), ..Now::default() }, input);
+            engine.memory.refresh(Mono(at));
+            (engine.power_reading(&n1).unwrap().0.unwrap(), engine.memory.power(&n1))
+        };
+        assert_eq!(read(10_000, 2001, Power::Off), (Power::Off, None));
+        assert_eq!(read(20_000, 5000, Power::On), (Power::On, Some(Power::On)));
+        assert_eq!(read(30_000, 100, Power::Off), (Power::Off, Some(Power::Off)));
+        assert_eq!(read(31_000, 5000, Power::On), (Power::Off, Some(Power::Off)));
+    }
+
+    #[test]
     fn a_node_that_was_deleted_is_forgotten_and_its_name_begins_anew() {
         let mut engine = Engine::new(MemberId(1), BootId(1), "room");
         let n1: NodeId = "n1".parse().unwrap();
         described(&mut engine, 1, Some("sealed:a"));
-        let read = |power| Input::PowerRead { node: "n1".parse().unwrap(), power: Some(power) };
+        let read =
+            |power| Input::PowerRead { node: "n1".parse().unwrap(), power: Some(power), took: Millis(0) };
         engine.handle(Now::default(), read(Power::On));
         assert!(engine.power_reading(&n1).is_some());
         let command = Command::Delete { what: Object::Node(n1.clone()), reason: "scrapped".to_owned() };

@@ -29,6 +29,27 @@ pub(crate) enum LastPower {
     Read(Power),
 }
 
+/// One answer of a BMC. It was true at some moment between `asked` and `came`, which may be many seconds apart.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PowerReading {
+    /// `None`: it did not answer.
+    pub(crate) power: Option<Power>,
+    pub(crate) asked: Mono,
+    pub(crate) came: Mono,
+}
+
+impl PowerReading {
+    /// The power, if it is fresh enough to act on. "Off" helps to judge a node failed, so its age counts from the question.
+    /// "On" only gets a fenced node switched off again, which has to work with a slow BMC too.
+    fn fresh(&self, now: Mono) -> Option<Power> {
+        let since = match self.power? {
+            Power::Off => self.asked,
+            Power::On => self.came,
+        };
+        self.power.filter(|_| now.since(since) <= POWER_AGE_MAX)
+    }
+}
+
 /// What is seen of a node that may become a spare.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Presence {
@@ -55,8 +76,8 @@ pub(crate) struct Memory {
     pub(crate) reports: BTreeMap<MemberId, (Report, Mono)>,
     /// When the newest report of each other member was written, for it to be given back.
     pub(crate) heard: BTreeMap<MemberId, Stamp>,
-    /// The newest answer of each BMC (`None`: it did not answer), and when it came.
-    pub(crate) powers: BTreeMap<NodeId, (Option<Power>, Mono)>,
+    /// The newest answer of each BMC.
+    pub(crate) powers: BTreeMap<NodeId, PowerReading>,
     /// The present moment's view of `powers`: readings that are fresh enough to be evidence.
     pub(crate) fresh_powers: BTreeMap<NodeId, Power>,
     /// When each node was last found to be alive: judged healthy, or seen to have taken over.
@@ -146,6 +167,14 @@ impl Memory {
         news.map(|(node, found)| Step::Discover { node: node.clone(), found: found.clone() }).collect()
     }
 
+    /// Takes a BMC's answer, unless one that was asked for later has overtaken it.
+    pub(crate) fn take_power(&mut self, node: NodeId, power: Option<Power>, took: Millis, now: Mono) {
+        let asked = Mono(now.0.saturating_sub(took.0));
+        if self.powers.get(&node).is_none_or(|known| known.asked <= asked) {
+            self.powers.insert(node, PowerReading { power, asked, came: now });
+        }
+    }
+
     /// Fresh power reading of a node.
     pub(crate) fn power(&self, node: &NodeId) -> Option<Power> {
         self.fresh_powers.get(node).copied()
@@ -153,9 +182,11 @@ impl Memory {
 
     /// Recomputes which power readings are fresh enough to be evidence.
     pub(crate) fn refresh(&mut self, now: Mono) {
-        let fresh = |(power, at): &(Option<Power>, Mono)| power.filter(|_| now.since(*at) <= POWER_AGE_MAX);
-        self.fresh_powers =
-            self.powers.iter().filter_map(|(node, reading)| Some((node.clone(), fresh(reading)?))).collect();
+        self.fresh_powers = self
+            .powers
+            .iter()
+            .filter_map(|(node, reading)| Some((node.clone(), reading.fresh(now)?)))
+            .collect();
     }
 
     /// From when on a report of this sight is evidence of death. What a member wrote before the node was found alive is
@@ -170,7 +201,7 @@ impl Memory {
 
     /// What is known of a node that may become a spare: what its BMC said last, however long ago, and whether it waits hot.
     pub(crate) fn presence(&self, node: &NodeId, now: Mono) -> Presence {
-        let power = self.powers.get(node).map_or(LastPower::NeverAsked, |(power, _)| LastPower::of(*power));
+        let power = self.powers.get(node).map_or(LastPower::NeverAsked, |last| LastPower::of(last.power));
         let fresh = self.reports.values().filter(|(_, at)| now.since(*at) <= REPORT_AGE_MAX);
         let waits_hot = fresh.filter_map(|(report, _)| report.sights.get(node)).any(Sight::waits_hot);
         Presence { power, waits_hot }

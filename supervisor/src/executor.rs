@@ -25,9 +25,6 @@ use tracing::{Instrument, info_span};
 /// pause after the look is not covered. Higher: a leader whose heartbeats are slow cannot act. What arrives still
 /// later is what draining (`power_effect_max`, `provider_effect_max`) is for.
 const SEND_MAX: Millis = Millis(50);
-/// Time for one reading of power beside a fence. Longer: a fence waits behind it in the BMC's queue, and the reading is no
-/// evidence any more. Shorter: slow BMCs seem mute, and their nodes are not taken as spares.
-const LOOK_MAX: Duration = Duration::from_secs(2);
 
 /// Time for one question to a provider, beforehand. Longer: one that hangs is told of late, and holds up the questions
 /// behind it. Shorter: a storage controller that thinks for seconds seems to be away.
@@ -140,7 +137,7 @@ impl<O: Outside> Executor<O> {
     ) -> Result<impl Future<Output = Option<Power>> + Send + use<O>, Refusal> {
         let driver = self.outside.power(state, node, 0)?;
         Ok(async move {
-            let look = driver.look(Instant::now() + LOOK_MAX).await;
+            let look = driver.look(Instant::now() + driver.look_max()).await;
             look.map(|look| look.power).inspect_err(|error| tracing::debug!(%error, "read power")).ok()
         })
     }
@@ -151,13 +148,14 @@ impl<O: Outside> Executor<O> {
         &self,
         state: &ClusterState,
         node: &Node,
+        deadline: Instant,
     ) -> impl Future<Output = Vec<Result<Look, Refusal>>> + Send + use<O> {
         let drivers: Vec<_> =
             (0..node.fencing.len()).map(|level| self.outside.power(state, node, level)).collect();
-        async move {
-            let deadline = Instant::now() + LOOK_MAX;
-            join_all(drivers.into_iter().map(|driver| async move { Ok(driver?.look(deadline).await?) })).await
-        }
+        join_all(drivers.into_iter().map(move |driver| async move {
+            let driver = driver?;
+            Ok(driver.look(deadline.min(Instant::now() + driver.look_max())).await?)
+        }))
     }
 
     /// Asks a provider for an object that a failover will need. Needs no lease, for it changes nothing.

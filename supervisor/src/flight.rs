@@ -130,7 +130,7 @@ impl Recorder {
                     self.write(now, Fact::Node(node.clone(), Sign::Asked(answers)));
                 }
             }
-            Input::PowerRead { node, power } => {
+            Input::PowerRead { node, power, took: _ } => {
                 if self.known(node).power.replace(*power) != Some(*power) {
                     self.write(now, Fact::Node(node.clone(), Sign::Power(*power)));
                 }
@@ -281,7 +281,10 @@ mod tests {
         recorder.input(at(5000), &changed(Change::Silent { since: Mono(1_003_000) }));
         for ms in [5200, 6200, 7200] {
             recorder.input(at(ms), &Input::Asked { node: node.clone(), answers: Ok(ms > 7000) });
-            recorder.input(at(ms), &Input::PowerRead { node: node.clone(), power: Some(Power::On) });
+            recorder.input(
+                at(ms),
+                &Input::PowerRead { node: node.clone(), power: Some(Power::On), took: Millis(0) },
+            );
         }
         recorder.reports(at(7300), true);
         recorder.reports(at(7400), true);

@@ -30,6 +30,9 @@ pub trait Outside: Send + Sync + 'static {
     /// [`Refusal::NotConfigured`] if the inventory names no device or its secret does not open.
     fn power(&self, state: &ClusterState, node: &Node, level: usize) -> Result<Arc<Self::Power>, Refusal>;
 
+    /// Frees the BMC sessions that this member does not need: all of them unless it leads. Called every second.
+    fn release_sessions(&self, _state: &ClusterState, _leads: bool) {}
+
     /// The provider as it is described now.
     ///
     /// # Errors
@@ -116,6 +119,14 @@ impl Outside for Devices {
             }
         };
         Ok(Arc::new(driver))
+    }
+
+    fn release_sessions(&self, state: &ClusterState, leads: bool) {
+        self.port.keep_sessions(leads);
+        self.bmcs.lock().unwrap_or_else(PoisonError::into_inner).retain(|(node, level), (known, _)| {
+            let device = state.nodes.get(node).and_then(|record| record.node.fencing.get(*level));
+            device.and_then(FenceDevice::bmc) == Some(known)
+        });
     }
 
     fn provider(&self, provider: &Provider) -> Result<Backend, Refusal> {

@@ -24,7 +24,7 @@ use policies::{
 };
 use provisioning::inventory::Census;
 use raft_store::{Store, StoreEvent, Tape};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -92,7 +92,7 @@ pub enum Question {
     /// A copy of the brain, to ask it what it would do.
     Brain(oneshot::Sender<Engine>),
     /// The power of a node, looked at now at each of its fencing levels; nothing comes if there is no such node.
-    Power(NodeId, oneshot::Sender<Vec<Result<Look, Refusal>>>),
+    Power(NodeId, Instant, oneshot::Sender<Vec<Result<Look, Refusal>>>),
     /// What a cloud has, asked now and until then; or why it could not be read.
     Census(ProviderId, Instant, oneshot::Sender<Result<Census, String>>),
     /// What the console of a node says; nothing comes if it is not listened to here.
@@ -120,6 +120,8 @@ struct Loop<O: Outside> {
     view_every: Duration,
     recorder: Recorder,
     consoles: Consoles<O::Power>,
+    /// Nodes whose power is being polled. One poll at a time: more would pile up at a slow BMC, ahead of a fence.
+    reading_power: BTreeSet<NodeId>,
     listened: Instant,
     rounds: Rounds,
     /// Whose kernel could not be asked, and why.
@@ -162,6 +164,7 @@ impl<O: Outside> Runtime<O> {
             view_every: self.view_every,
             recorder,
             consoles: Consoles::default(),
+            reading_power: BTreeSet::new(),
             listened: viewed,
             rounds: Rounds::default(),
             unasked: BTreeMap::new(),
@@ -199,8 +202,16 @@ impl<O: Outside> Loop<O> {
     fn feed(&mut self, input: Input) {
         let now = clock::now();
         self.recorder.input(now, &input);
+        if let Input::PowerRead { node, .. } = &input {
+            self.reading_power.remove(node);
+        }
+        let led = self.engine.leads().is_some();
         let outputs = self.engine.handle(now, input);
         self.executor.lead(self.engine.leads());
+        if led && self.engine.leads().is_none() {
+            // At once: the next leader is about to log in to every BMC.
+            self.listen();
+        }
         for output in outputs {
             self.carry_out(output);
         }
@@ -302,6 +313,7 @@ impl<O: Outside> Loop<O> {
 
     fn listen(&mut self) {
         let leads = self.engine.leads().is_some();
+        self.outside.release_sessions(self.engine.state(), leads);
         self.consoles
             .tend(self.engine.state(), leads, |node| self.outside.power(self.engine.state(), node, 0));
     }
@@ -349,9 +361,9 @@ impl<O: Outside> Loop<O> {
                     None
                 });
             }
-            Question::Power(node, answer) => {
+            Question::Power(node, deadline, answer) => {
                 let Some(record) = self.engine.state().nodes.get(&node) else { return };
-                let looks = self.executor.looks(self.engine.state(), &record.node);
+                let looks = self.executor.looks(self.engine.state(), &record.node, deadline);
                 self.work(async move {
                     drop(answer.send(looks.await));
                     None
@@ -465,10 +477,12 @@ impl<O: Outside> Loop<O> {
     fn read_power(&mut self, node: NodeId) {
         let Some(record) = self.engine.state().nodes.get(&node) else { return };
         match self.executor.power_reader(self.engine.state(), &record.node) {
-            Ok(reader) => self.work(async move {
+            Ok(reader) if self.reading_power.insert(node.clone()) => self.work(async move {
+                let asked = clock::mono();
                 let power = reader.await;
-                Some(Finding::Input(Input::PowerRead { node, power }))
+                Some(Finding::Input(Input::PowerRead { node, power, took: clock::mono().since(asked) }))
             }),
+            Ok(_) => {}
             Err(refusal) => tracing::warn!(%node, %refusal, "read power"),
         }
     }

@@ -165,7 +165,8 @@ enum What {
     },
     /// Plug everything in, give the supply back, make the BMC behave
     Heal { node: NodeId },
-    /// ok, dead, slow[=200ms], off-delay[=1s], lying, ignore-off, ignore-soft, refuse, sessions[=1]
+    /// ok, dead, slow[=200ms], off-delay[=1s], lying, ignore-off, ignore-soft, refuse, sessions[=1],
+    /// firmware=plain|openbmc|openbmc-loaded|supermicro-x9|weak
     BmcMood { node: NodeId, mood: MoodChange },
     /// How array, switch and boot service answer
     DeviceMood { mood: Devices },

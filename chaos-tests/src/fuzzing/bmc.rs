@@ -40,6 +40,7 @@ pub(super) fn run(data: &[u8]) -> bool {
         power: Power::On,
         refuses_power: false,
         sessions_max: 2,
+        firmware: fencing::contract::Firmware::Plain,
     };
     let (bmc, random) = (Bmc::new(account()), StdRng::seed_from_u64(1));
     let mut bench = Bench { bmc, around, random, session: None, sequence: 0, sent: vec![], obeyed: false };

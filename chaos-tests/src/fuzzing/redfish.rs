@@ -35,6 +35,7 @@ pub(super) fn run(data: &[u8]) -> bool {
             assert_eq!(chosen, reset);
         }
     }
+    system.settings().iter().for_each(|path| stays(path));
     assert!(system.lines().iter().map(String::len).sum::<usize>() <= SHOWN_MAX);
     true
 }

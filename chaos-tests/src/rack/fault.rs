@@ -3,6 +3,7 @@
 //! Why it exists: one list of faults for the demo, the tests and whoever plays with it.
 //! What it never does: it carries nothing out.
 
+use fencing::contract::Firmware;
 use policies::Millis;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -79,6 +80,9 @@ pub struct Mood {
     pub honesty: Honesty,
     /// Sessions at the same time.
     pub sessions_max: usize,
+    /// Whose habits it has.
+    #[serde(default)]
+    pub firmware: Firmware,
 }
 
 /// Sessions that a BMC allows at once. Real ones allow 4 to 15 (Intel S1600JP, technical product specification).
@@ -92,6 +96,7 @@ impl Default for Mood {
             off_delay: Millis(0),
             honesty: Honesty::Honest,
             sessions_max: SESSIONS_MAX,
+            firmware: Firmware::Plain,
         }
     }
 }
@@ -110,6 +115,7 @@ pub enum MoodChange {
     IgnoreSoft,
     Refuse,
     Sessions(usize),
+    Firmware(Firmware),
 }
 
 impl Mood {
@@ -124,14 +130,15 @@ impl Mood {
             MoodChange::IgnoreSoft => self.honesty = Honesty::IgnoresSoft,
             MoodChange::Refuse => self.honesty = Honesty::Refuses,
             MoodChange::Sessions(max) => self.sessions_max = max,
+            MoodChange::Firmware(firmware) => self.firmware = firmware,
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{text:?} is no mood: use ok, dead, slow[=200ms], off-delay[=1s], lying, ignore-off, ignore-soft, refuse or \
-     sessions[=1]"
+    "{text:?} is no mood: use ok, dead, slow[=200ms], off-delay[=1s], lying, ignore-off, ignore-soft, refuse, \
+     sessions[=1] or firmware=plain|openbmc|openbmc-loaded|supermicro-x9|weak"
 )]
 pub struct BadMood {
     text: String,
@@ -157,6 +164,11 @@ impl FromStr for MoodChange {
             ("off-delay", _) => length(Millis::secs(1)).map(MoodChange::OffDelay),
             ("sessions", None) => Ok(MoodChange::Sessions(1)),
             ("sessions", Some(value)) => value.parse().map(MoodChange::Sessions).map_err(|_| bad()),
+            ("firmware", Some(name)) => Firmware::ALL
+                .into_iter()
+                .find(|it| it.name() == name)
+                .map(MoodChange::Firmware)
+                .ok_or_else(bad),
             _ => Err(bad()),
         }
     }
@@ -174,6 +186,7 @@ impl fmt::Display for MoodChange {
             MoodChange::IgnoreSoft => write!(f, "ignore-soft"),
             MoodChange::Refuse => write!(f, "refuse"),
             MoodChange::Sessions(max) => write!(f, "sessions={max}"),
+            MoodChange::Firmware(firmware) => write!(f, "firmware={}", firmware.name()),
         }
     }
 }
@@ -239,10 +252,10 @@ mod tests {
         assert_eq!(read("sessions=3"), Ok(MoodChange::Sessions(3)));
         let texts =
             ["ok", "dead", "slow=5ms", "off-delay=2s", "lying", "ignore-off", "ignore-soft", "refuse"];
-        for text in texts.into_iter().chain(["sessions=3"]) {
+        for text in texts.into_iter().chain(["sessions=3", "firmware=supermicro-x9"]) {
             assert_eq!(read(text).unwrap().to_string(), text);
         }
-        for bad in ["", "ok=1", "slow=x", "sessions=-1", "angry"] {
+        for bad in ["", "ok=1", "slow=x", "sessions=-1", "angry", "firmware=x"] {
             assert!(read(bad).is_err(), "{bad}");
         }
     }

@@ -5,14 +5,15 @@
 //! What it never does: changing the configured cipher suite, showing the password, sending a command that changes
 //! something without asking the permit right before the write.
 
+mod boot;
+mod idle;
 mod learn;
 
+pub(super) use idle::keep_alive;
 pub(super) use learn::learn;
 
 use super::codec::{self, LanMessage};
-use super::commands::{
-    ChassisControl, GetChassisStatus, GetSelRecord, GetWatchdog, Read, SelRecord, SetBootDevice, Write,
-};
+use super::commands::{ChassisControl, GetChassisStatus, GetSelRecord, GetWatchdog, Read, SelRecord, Write};
 use super::crypto::{Key, SECRET_MAX, Suite, USER_MAX, UserName};
 use super::diagnosis::{self, GAP_MAX, Lines, RECORDS_MAX};
 use super::listen;
@@ -31,32 +32,28 @@ use learn::Learned;
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::lookup_host;
-use tokio::sync::{Mutex as Queue, MutexGuard};
+use tokio::sync::Mutex as Queue;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 use vocabulary::{BootDevice, Identity, Millis, Permit};
 
-/// How long a warm session may be silent before a new one is tried. Long enough for three transmissions (100 + 200 +
-/// 400 ms), short enough that a BMC which has forgotten us costs less than a second.
-const PATIENCE: Duration = Duration::from_millis(700);
-/// A slow BMC has not forgotten us: a warm session may be silent for this many times its slowest answer.
+/// Time for a reading outside a fence: a log-in and the reading are six exchanges, of over a second each on a loaded BMC.
+/// Below the ten seconds between two polls.
+const LOOK_MAX: Duration = Duration::from_secs(8);
+/// Time for a command: up to three exchanges, behind one of a poll. Higher: a BMC that obeys without answering is read later.
+const ACT_MAX: Duration = Duration::from_secs(5);
+/// How long a warm session may be silent before a new one is tried: enough for three transmissions. It is what a BMC costs
+/// that has forgotten us.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// A slow BMC has not forgotten us: a warm session may be silent for this many times its answer time.
 const PATIENCE_FACTOR: u32 = 4;
-/// How long opening a session may take before it is begun anew; doubles. A BMC that does not answer a repeated RAKP 3
-/// needs the new beginning, one that takes 500 ms a step must not be disturbed by it.
-const OPEN_PATIENCE: Duration = Duration::from_secs(3);
 /// Pause before a BMC that lost a half-open session is tried again.
 const RESTART_PAUSE: Duration = Duration::from_millis(50);
 /// Addresses of one name that are tried in turn.
 const ADDRESSES_MAX: usize = 4;
-/// How often the idle sessions are looked for.
-const KEEP_ALIVE_TICKS: u32 = 5;
-/// How long a kept-alive session may take to answer; then it is given up and opened again when it is needed.
-const KEEP_ALIVE_WAIT: Duration = Duration::from_secs(2);
-/// Sessions that are kept alive at the same moment.
-const KEEP_ALIVES_IN_FLIGHT_MAX: usize = 64;
 /// Lines of the console that a diagnosis gives.
 const CONSOLE_LINES_MAX: usize = 15;
 /// As the next record's id: there is none. Asked for: the newest record (IPMI 2.0 §31.5).
@@ -317,6 +314,14 @@ impl PowerDriver for Bmc {
         Ok(Look { power: status.power, identity: answered.identity, weight: Weight::Lasts })
     }
 
+    fn look_max(&self) -> Duration {
+        LOOK_MAX
+    }
+
+    fn act_max(&self) -> Duration {
+        ACT_MAX
+    }
+
     async fn act(&self, act: Act, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
         let control = match act {
             Act::On => ChassisControl::On,
@@ -325,8 +330,7 @@ impl PowerDriver for Bmc {
             Act::Interrupt => ChassisControl::Diagnostic,
         };
         if let (Act::On, Some(device)) = (act, self.0.settings.boot_device) {
-            let told = self.tell(SetBootDevice::from(device), permit, deadline).await;
-            told.map_err(before_power)?;
+            self.set_boot(device, permit, deadline).await.map_err(DriverError::before_power)?;
         }
         self.tell(control, permit, deadline).await
     }
@@ -368,18 +372,6 @@ impl PowerDriver for Bmc {
 
     fn console(&self) -> Option<Arc<Console>> {
         Some(Arc::clone(&self.0.console))
-    }
-}
-
-/// The same where whether the boot device was set does not matter, for the power command after it was certainly not sent.
-fn before_power(error: DriverError) -> DriverError {
-    match error {
-        DriverError::NoAnswer { .. } => DriverError::Unreachable { what: error.to_string(), source: None },
-        DriverError::Unclear(why) => DriverError::Refused(why),
-        DriverError::NotPermitted(_)
-        | DriverError::Unreachable { .. }
-        | DriverError::NotAdmitted(_)
-        | DriverError::Refused(_) => error,
     }
 }
 
@@ -510,21 +502,26 @@ impl Shared {
             let until = deadline.min(Instant::now() + patience(live));
             return Ok((live, until));
         }
-        let patience = OPEN_PATIENCE.saturating_mul(1 << attempt.min(8));
-        let until = deadline.min(Instant::now() + patience);
+        let until = deadline.min(Instant::now() + open::STEP_WAIT_MAX * attempt.saturating_add(1));
         let to = timeout_at(until, self.resolve(attempt)).await.map_err(|_| Failed::Silent)??;
         let line = self.port.line(to).map_err(|source| self.no_way("open a socket for", source))?;
-        let live = open::open(line, &self.settings.login, until).await?;
-        // It has just answered; if it is silent now, then it is slow and not forgetful.
-        Ok((slot.insert(live), deadline))
+        let live = open::open(line, &self.settings.login, attempt, deadline).await?;
+        // It has just answered; if it is silent now, then it is more likely slow than forgetful.
+        let until = deadline.min(Instant::now() + patience(&live).max(open::STEP_WAIT_MAX));
+        Ok((slot.insert(live), until))
     }
 
     /// Opens a session of its own and takes the node's console over it.
     pub(super) async fn open_console(&self, deadline: Instant) -> Result<Live, String> {
+        // The session that fences comes first: the BMC may have only one slot left.
+        self.run(&GetDeviceId.into(), None, true, deadline)
+            .await
+            .map_err(|error| vocabulary::causes(&error))?;
         let to = timeout_at(deadline, self.resolve(0)).await.map_err(|_| "no address in time".to_owned())?;
         let to = to.map_err(listen::told)?;
         let line = self.port.line(to).map_err(|error| format!("open a socket: {error}"))?;
-        let mut live = open::open(line, &self.settings.login, deadline).await.map_err(listen::told)?;
+        // Nobody waits for it, so it gets the patience of a second attempt.
+        let mut live = open::open(line, &self.settings.login, 1, deadline).await.map_err(listen::told)?;
         let message: Message = ActivateSol.into();
         let mut request = LanMessage::request(message.netfn_raw(), message.cmd(), 0, message.data().to_vec());
         let answer = live.exchange(&mut request, None, true, &mut 0, deadline).await.map_err(listen::told)?;
@@ -533,10 +530,16 @@ impl Shared {
         }
         let activated = ActivateSol::parse_success_response(&answer.data);
         let activated = activated.map_err(|error| format!("Activate Payload: {error:?}"))?;
-        match activated.port == to.port() {
-            true => Ok(live),
-            false => Err(format!("the BMC wants it at port {}, which is not spoken here", activated.port)),
+        // Some BMCs name a wrong or byte-swapped port and use the session's all the same (FreeIPMI,
+        // `freeipmi-bugs-issues-and-workarounds.txt`, SOL issues 3 and 12).
+        let (named, ours) = (activated.port, to.port());
+        if named != ours && named.swap_bytes() != ours {
+            let note = format!(
+                "[the BMC names port {named} for its console; if nothing follows, set it to {ours}]\r\n"
+            );
+            self.console.add(note.as_bytes());
         }
+        Ok(live)
     }
 
     /// The address; of several, another one at each attempt.
@@ -564,47 +567,9 @@ impl Shared {
         let what = format!("{doing} the BMC at {}", self.settings.address);
         Failed::For(DriverError::Unreachable { what, source: Some(source) })
     }
-
-    /// The queue, if its session is idle for at least that long and nobody is using it.
-    fn idle(&self, at_least: Duration) -> Option<MutexGuard<'_, Option<Live>>> {
-        let slot = self.session.try_lock().ok()?;
-        let idle = slot.as_ref().is_some_and(|live| live.last_used().elapsed() >= at_least);
-        idle.then_some(slot)
-    }
-
-    /// Asks something small; a session that does not answer is given up.
-    async fn keep_alive(&self, idle_max: Duration) {
-        let Some(mut slot) = self.idle(idle_max) else { return };
-        let Some(live) = slot.as_mut() else { return };
-        let message: Message = GetDeviceId.into();
-        let mut request = LanMessage::request(message.netfn_raw(), message.cmd(), 0, Vec::new());
-        let deadline = Instant::now() + KEEP_ALIVE_WAIT;
-        if let Err(why) = live.exchange(&mut request, None, true, &mut 0, deadline).await {
-            tracing::debug!(bmc = self.settings.address, ?why, "idle session lost");
-            *slot = None;
-        }
-    }
 }
 
 /// How long this session may be silent.
 fn patience(live: &Live) -> Duration {
-    PATIENCE.max(live.slowest() * PATIENCE_FACTOR)
-}
-
-/// Keeps the idle sessions of all BMCs alive, for ever; ends when the port is dropped.
-pub(super) async fn keep_alive(bmcs: Arc<Mutex<Vec<Weak<Shared>>>>, idle_max: Duration) {
-    let mut ticks = tokio::time::interval((idle_max / KEEP_ALIVE_TICKS).max(Duration::from_millis(1)));
-    loop {
-        ticks.tick().await;
-        lock(&bmcs).retain(|bmc| bmc.strong_count() > 0);
-        let known: Vec<_> = lock(&bmcs).iter().filter_map(Weak::upgrade).collect();
-        let mut asking = JoinSet::new();
-        for bmc in known.into_iter().filter(|bmc| bmc.idle(idle_max).is_some()) {
-            if asking.len() >= KEEP_ALIVES_IN_FLIGHT_MAX {
-                asking.join_next().await;
-            }
-            asking.spawn(async move { bmc.keep_alive(idle_max).await });
-        }
-        while asking.join_next().await.is_some() {}
-    }
+    PATIENCE.max(live.answer_time() * PATIENCE_FACTOR)
 }

@@ -477,15 +477,22 @@ impl LanMessage {
     /// # Errors
     /// [`Malformed::Short`] or [`Malformed::Checksum`].
     pub fn decode(bytes: &[u8]) -> Result<LanMessage, Malformed> {
+        let message = LanMessage::decode_authenticated(bytes)?;
+        match bytes.split_at_checked(3) {
+            Some((head, body)) if checksum(head) == 0 && checksum(body) == 0 => Ok(message),
+            Some(_) | None => Err(Malformed::Checksum),
+        }
+    }
+
+    /// Reads one from a packet whose HMAC was verified. The checksums add nothing to that, and Supermicro X9 boards get them
+    /// wrong (FreeIPMI, `freeipmi-bugs-issues-and-workarounds.txt`, LAN session issue 7).
+    pub(super) fn decode_authenticated(bytes: &[u8]) -> Result<LanMessage, Malformed> {
         let mut fields = Fields::new("LAN message", bytes);
-        let head @ [to, net_fn_lun, _] = fields.array::<3>()?;
+        let [to, net_fn_lun, _] = fields.array::<3>()?;
         let body = fields.rest();
         let [from, sequence_lun, command, data @ .., _] = body else {
             return Err(Malformed::Short { what: "LAN message" });
         };
-        if checksum(&head) != 0 || checksum(body) != 0 {
-            return Err(Malformed::Checksum);
-        }
         Ok(LanMessage {
             to,
             net_fn: net_fn_lun >> 2,

@@ -134,6 +134,9 @@ pub enum BootDevice {
     Cdrom,
     /// Firmware setup.
     Setup,
+    /// What Supermicro wants for the disk in UEFI mode (Ironic, `ipmitool.py`, `_vendor_aware_boot_device_map`). Elsewhere
+    /// this selector means remote media.
+    SupermicroUefiDisk,
 }
 
 impl BootDevice {
@@ -147,6 +150,7 @@ impl BootDevice {
             BootDevice::Disk => 2,
             BootDevice::Cdrom => 5,
             BootDevice::Setup => 6,
+            BootDevice::SupermicroUefiDisk => 9,
         }
     }
 }

@@ -15,9 +15,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use vocabulary::{Identity, Permit};
 
-/// First wait for an answer; doubles. Lower: a slow BMC gets each request several times. Higher: one lost datagram
-/// costs more.
-const FIRST_WAIT: Duration = Duration::from_millis(100);
+/// A request is repeated after twice the BMC's answer time, but no sooner than this. Lower: a BMC that stalls briefly gets
+/// it several times. Higher: a lost datagram costs more.
+const WAIT_MIN: Duration = Duration::from_millis(250);
+/// The wait doubles up to this.
+const WAIT_MAX: Duration = Duration::from_secs(2);
+/// The answer time that is assumed until one was measured.
+const ANSWER_TIME_ASSUMED: Duration = Duration::from_millis(600);
 /// Completion code "node busy": ask again later (IPMI 2.0 table 5-2).
 const NODE_BUSY: u8 = 0xc0;
 
@@ -38,7 +42,7 @@ pub(super) struct Live {
     last_used: Instant,
     /// Since when requests have gone unanswered.
     silent_since: Option<Instant>,
-    slowest: Duration,
+    answer_time: Option<Duration>,
 }
 
 impl Live {
@@ -49,7 +53,7 @@ impl Live {
             identity: Identity::default(),
             last_used: Instant::now(),
             silent_since: None,
-            slowest: Duration::ZERO,
+            answer_time: None,
         }
     }
 
@@ -72,9 +76,9 @@ impl Live {
         self.silent_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    /// The longest that the BMC took for an answer in this session.
-    pub(super) fn slowest(&self) -> Duration {
-        self.slowest
+    /// How long the BMC has lately taken to answer. Rises at once, and falls by half with each quick answer.
+    pub(super) fn answer_time(&self) -> Duration {
+        self.answer_time.unwrap_or(ANSWER_TIME_ASSUMED)
     }
 
     /// Sends the request until it is answered. `repeatable`: it may be sent more than once. `sent` counts the
@@ -90,7 +94,7 @@ impl Live {
         self.session.begin();
         let started = Instant::now();
         self.silent_since = self.silent_since.or(Some(started));
-        let mut wait = FIRST_WAIT;
+        let mut wait = (self.answer_time() * 2).clamp(WAIT_MIN, WAIT_MAX);
         loop {
             if repeatable || *sent == 0 {
                 self.send(request, permit, sent, deadline).await?;
@@ -99,7 +103,8 @@ impl Live {
             if let Some(answer) = self.answer(request, until).await {
                 self.last_used = Instant::now();
                 self.silent_since = None;
-                self.slowest = self.slowest.max(started.elapsed());
+                let took = self.session.round_trip(self.last_used);
+                self.answer_time = Some(took.max(self.answer_time.unwrap_or_default() / 2));
                 if answer.completion != NODE_BUSY || !repeatable {
                     return Ok(answer);
                 }
@@ -108,7 +113,7 @@ impl Live {
             if until >= deadline {
                 return Err(Failed::Silent);
             }
-            wait *= 2;
+            wait = (wait * 2).min(WAIT_MAX);
         }
     }
 

@@ -2,7 +2,10 @@
 //!
 //! Why it exists: this is where a BMC proves that it knows the password before it gets a command from us, and where
 //! every way in which it can turn us away gets a plain sentence.
-//! What it never does: offering a suite other than the configured one, going on after an answer that does not fit.
+//! What it never does: offering a suite other than the configured one, going on after an answer that does not fit, or
+//! sending a set-up message twice. OpenBMC draws a new random number for each RAKP 1 and then rejects our RAKP 3 as a wrong
+//! password (phosphor-net-ipmid, `command/rakp12.cpp`); a second Open Session takes a second slot. After a time-out the
+//! caller starts over.
 
 use super::codec::{self, Datagram, LanMessage, Payload};
 use super::commands::GetSystemGuid;
@@ -17,9 +20,11 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use vocabulary::Identity;
 
-/// First wait for an answer of the session setup; doubles. BMCs need 50 to 500 ms for a RAKP step, and an Open
-/// Session request that is repeated too soon takes a second slot there.
-const FIRST_WAIT: Duration = Duration::from_millis(250);
+/// Wait for the answer to a set-up message. OpenBMC needs over a second for RAKP 1 under load (openbmc-test-automation,
+/// issue 2111). Higher: a lost datagram costs more.
+const STEP_WAIT: Duration = Duration::from_secs(2);
+/// The same for RAKP once an attempt has failed, and for a new session's first commands.
+pub(super) const STEP_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Bit of the role byte: look the user up by name only (IPMI 2.0 table 13-11).
 const BY_NAME_ONLY: u8 = 0x10;
 
@@ -34,13 +39,20 @@ pub(super) struct Login {
     pub(super) privilege: u8,
 }
 
-/// Opens a session on the line. Ends at the deadline at the latest.
+/// Opens a session on the line, after `attempt` failed attempts. Ends at the deadline at the latest.
 ///
 /// # Errors
 /// [`Failed::Silent`] and [`Failed::Restart`] may be tried again on a new line; [`Failed::For`] ever may not.
-pub(super) async fn open(mut line: Line, login: &Login, deadline: Instant) -> Result<Live, Failed> {
-    let opened = open_session(&mut line, login, deadline).await?;
-    let handshake = rakp12(&mut line, login, &opened, deadline).await?;
+pub(super) async fn open(
+    mut line: Line,
+    login: &Login,
+    attempt: u32,
+    deadline: Instant,
+) -> Result<Live, Failed> {
+    let within = |wait| deadline.min(Instant::now() + wait);
+    let rakp_wait = if attempt == 0 { STEP_WAIT } else { STEP_WAIT_MAX };
+    let opened = open_session(&mut line, login, within(STEP_WAIT)).await?;
+    let handshake = rakp12(&mut line, login, &opened, within(rakp_wait)).await?;
     let keys = handshake.session_keys(&login.password, login.k_g.as_ref());
     let check = keys.rakp4_check(&handshake);
     let request = Rakp3 {
@@ -48,18 +60,25 @@ pub(super) async fn open(mut line: Line, login: &Login, deadline: Instant) -> Re
         bmc_session: handshake.bmc_session,
         result: Ok(handshake.rakp3_code(&login.password)),
     };
-    let response = exchange(&mut line, Payload::Rakp3, &request.encode(), deadline, |bytes| {
+    let mut session = Session::new(keys, line.id(), handshake.bmc_session);
+    let response = exchange(&mut line, Payload::Rakp3, &request.encode(), within(rakp_wait), |bytes| {
         Rakp4::decode(bytes).ok().filter(|response| response.tag == request.tag)
     })
-    .await?;
+    .await
+    .inspect_err(|_| {
+        // If RAKP 4 was lost the session is active at the BMC; if RAKP 3 was, it is half open.
+        if let Some(close) = session.farewell() {
+            line.send_farewell(&close);
+        }
+        abandon(&line, &opened, Status::NO_RESOURCES);
+    })?;
     let proof = response.result.map_err(turned_away)?;
     if proof != check {
         return Err(not_admitted("its session key differs from ours: is a K_g set on the BMC?"));
     }
-    let session = Session::new(keys, line.id(), handshake.bmc_session);
     let mut live = Live::new(line, session);
-    set_privilege(&mut live, login, deadline).await?;
-    let identity = read_identity(&mut live, &handshake, deadline).await?;
+    set_privilege(&mut live, login, within(STEP_WAIT_MAX)).await?;
+    let identity = read_identity(&mut live, &handshake, within(STEP_WAIT_MAX)).await?;
     live.set_identity(identity);
     Ok(live)
 }
@@ -99,7 +118,8 @@ async fn rakp12(
     let response = exchange(line, Payload::Rakp1, &request.encode(), deadline, |bytes| {
         Rakp2::decode(bytes).ok().filter(|response| response.tag == request.tag)
     })
-    .await?;
+    .await
+    .inspect_err(|_| abandon(line, opened, Status::NO_RESOURCES))?;
     let part = response.result.map_err(turned_away)?;
     let handshake = Handshake {
         suite: login.suite,
@@ -114,11 +134,14 @@ async fn rakp12(
     if handshake.rakp2_code(&login.password) == part.code {
         return Ok(handshake);
     }
-    // Tells the BMC to free the slot at once instead of waiting for RAKP 3 (IPMI 2.0 §13.22).
-    let farewell =
-        Rakp3 { tag: tag(line, 2), bmc_session: opened.bmc_session, result: Err(Status::INVALID_CHECK) };
-    line.send_farewell(&codec::setup(Payload::Rakp3, &farewell.encode()));
+    abandon(line, opened, Status::INVALID_CHECK);
     Err(not_admitted("wrong password, or a user name that it does not know"))
+}
+
+/// Tells the BMC to free the slot of a half-open session at once (IPMI 2.0 §13.22).
+fn abandon(line: &Line, opened: &Opened, why: Status) {
+    let farewell = Rakp3 { tag: tag(line, 2), bmc_session: opened.bmc_session, result: Err(why) };
+    line.send_farewell(&codec::setup(Payload::Rakp3, &farewell.encode()));
 }
 
 /// Tag of a step: differs between sessions, since an error may carry nothing else to tell them apart.
@@ -127,7 +150,7 @@ fn tag(line: &Line, step: u8) -> u8 {
     low.wrapping_add(step)
 }
 
-/// One step of the setup: sent again, unchanged, until an answer that fits comes.
+/// One step of the setup: sends once and waits for an answer that fits.
 async fn exchange<T>(
     line: &mut Line,
     payload: Payload,
@@ -136,23 +159,16 @@ async fn exchange<T>(
     read: impl Fn(&[u8]) -> Option<T>,
 ) -> Result<T, Failed> {
     let datagram = codec::setup(payload, bytes);
-    let mut wait = FIRST_WAIT;
-    loop {
-        line.send(&datagram, None).await.map_err(|not_sent| Failed::from_not_sent(line.to(), not_sent))?;
-        let until = deadline.min(Instant::now() + wait);
-        while let Ok(datagram) = timeout_at(until, line.receive()).await {
-            if let Ok(Datagram::Setup { payload: got, bytes }) = codec::decode(&datagram)
-                && answers(payload, got)
-                && let Some(answer) = read(bytes)
-            {
-                return Ok(answer);
-            }
+    line.send(&datagram, None).await.map_err(|not_sent| Failed::from_not_sent(line.to(), not_sent))?;
+    while let Ok(datagram) = timeout_at(deadline, line.receive()).await {
+        if let Ok(Datagram::Setup { payload: got, bytes }) = codec::decode(&datagram)
+            && answers(payload, got)
+            && let Some(answer) = read(bytes)
+        {
+            return Ok(answer);
         }
-        if until >= deadline {
-            return Err(Failed::Silent);
-        }
-        wait *= 2;
     }
+    Err(Failed::Silent)
 }
 
 /// True if `got` is the payload with which a BMC answers `asked`.

@@ -10,6 +10,7 @@ use super::codec::{self, DATAGRAM_MAX, Datagram, Payload};
 use std::collections::HashMap;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::net::UdpSocket;
@@ -21,6 +22,9 @@ use vocabulary::{Permit, Refusal};
 /// §6.12.15); half of that leaves room for a lost packet. Higher: sessions are lost and the next fence pays for a new
 /// one. Lower: more idle traffic.
 const IDLE_MAX: Duration = Duration::from_secs(25);
+/// How long an idle session stays open where sessions are not kept. Lower: each reading of a silent node's watchdog costs a
+/// log-in. Higher: the leader waits longer for the slot.
+const LINGER: Duration = Duration::from_secs(2);
 /// Datagrams that may wait for one line. One request is in flight per BMC, so more than a few are late or forged.
 const INBOX_MAX: usize = 16;
 /// Receive buffer asked of the kernel, in bytes: 2,000 BMCs that answer at once at 1 KiB of kernel memory each.
@@ -38,6 +42,7 @@ pub struct Port {
     lines: Arc<Lines>,
     sockets: Mutex<Sockets>,
     bmcs: Arc<Mutex<Vec<Weak<bmc::Shared>>>>,
+    keeps_sessions: AtomicBool,
 }
 
 /// The sockets that were needed so far, and the tasks that belong to them.
@@ -81,7 +86,26 @@ impl Port {
         let mut sockets = Sockets::default();
         sockets.tasks.spawn(bmc::keep_alive(Arc::clone(&bmcs), idle_max));
         sockets.tasks.spawn(bmc::learn(Arc::clone(&bmcs)));
-        Arc::new(Port { lines: Arc::default(), sockets: Mutex::new(sockets), bmcs })
+        Arc::new(Port {
+            lines: Arc::default(),
+            sockets: Mutex::new(sockets),
+            bmcs,
+            keeps_sessions: AtomicBool::new(true),
+        })
+    }
+
+    /// Says whether idle sessions stay open, as they do at first. The first `false` closes all of them; each further one closes
+    /// those that have fallen idle since, so call it regularly.
+    pub fn keep_sessions(&self, wanted: bool) {
+        let kept = self.keeps_sessions.swap(wanted, Ordering::Relaxed);
+        if !wanted {
+            let bmcs: Vec<_> = lock(&self.bmcs).iter().filter_map(Weak::upgrade).collect();
+            bmcs.iter().for_each(|bmc| bmc.close_idle(if kept { Duration::ZERO } else { LINGER }));
+        }
+    }
+
+    pub(super) fn keeps_sessions(&self) -> bool {
+        self.keeps_sessions.load(Ordering::Relaxed)
     }
 
     /// From now on the BMC's idle session is kept alive.

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// A request number is free again this long after its last use, if it was answered. A duplicated datagram that is
 /// delayed longer than this could be taken for a newer answer only by a BMC without a sequence window. 64 numbers in
-/// this time are 256 requests a second, four times the pace at which [`crate::fence`] looks at its fastest.
+/// this time are 256 requests a second, far above the pace at which [`crate::fence`] looks at its fastest.
 const REUSE_AFTER: Duration = Duration::from_millis(250);
 
 /// Why an incoming datagram is not the answer.
@@ -55,6 +55,8 @@ pub struct Session {
     sequence: u32,
     window: Window,
     numbers: RequestNumbers,
+    /// When the datagram left to which the last accepted answer belongs.
+    asked_at: Option<Instant>,
 }
 
 impl Session {
@@ -67,6 +69,7 @@ impl Session {
             sequence: 0,
             window: Window::default(),
             numbers: RequestNumbers::default(),
+            asked_at: None,
         }
     }
 
@@ -102,7 +105,7 @@ impl Session {
     pub fn accept(&mut self, datagram: &[u8], request: &LanMessage) -> Result<Answer, NotTheAnswer> {
         let malformed = NotTheAnswer::Malformed;
         let (Carried::Lan, message) = self.open(datagram)? else { return Err(NotTheAnswer::Late) };
-        let reply = LanMessage::decode(&message).map_err(malformed)?;
+        let reply = LanMessage::decode_authenticated(&message).map_err(malformed)?;
         let current = self.numbers.is_current(reply.sequence);
         if current && (reply.net_fn != request.net_fn | 1 || reply.command != request.command) {
             return Err(NotTheAnswer::OtherCommand);
@@ -113,7 +116,13 @@ impl Session {
         }
         let (completion, data) =
             reply.data.split_first().ok_or(malformed(Malformed::Short { what: "reply" }))?;
+        self.asked_at = self.numbers.used.get(usize::from(reply.sequence)).copied().flatten();
         Ok(Answer { completion: *completion, data: data.to_vec() })
+    }
+
+    /// How long the answer took that was just accepted. Each transmission has its own number, so loss is not taken for slowness.
+    pub(super) fn round_trip(&self, now: Instant) -> Duration {
+        self.asked_at.map_or(Duration::ZERO, |asked| now.saturating_duration_since(asked))
     }
 }
 
@@ -144,7 +153,7 @@ impl Session {
         match self.open(datagram)? {
             (Carried::Console, packet) => SolPacket::decode(&packet).map_err(NotTheAnswer::Malformed),
             (Carried::Lan, message) => {
-                let reply = LanMessage::decode(&message).map_err(NotTheAnswer::Malformed)?;
+                let reply = LanMessage::decode_authenticated(&message).map_err(NotTheAnswer::Malformed)?;
                 self.numbers.answered(reply.sequence);
                 Err(NotTheAnswer::Late)
             }

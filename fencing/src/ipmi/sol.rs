@@ -185,7 +185,8 @@ impl ActivateSol {
             0x80 => "another session has it".to_owned(),
             0x81 | 0xc1 => "Serial over LAN is disabled on the BMC".to_owned(),
             0x82 => "the BMC gives it to no more sessions".to_owned(),
-            0xd4 => "the BMC's user may not have it; raise its level, or the payload access".to_owned(),
+            0xd4 => "the BMC denies it to an OPERATOR session; run `ipmitool sol set privilege-level operator` and \
+                     `ipmitool sol payload enable` for this user".to_owned(),
             code => format!("Activate Payload gave completion code {code:#04x}"),
         })
     }

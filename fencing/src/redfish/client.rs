@@ -1,43 +1,23 @@
-//! Requests to a BMC: TLS, limits, and what an answer, or none, means.
+//! Requests to a BMC: its settings, and what an answer, or none, means.
 //!
 //! Why it exists: a command whose answer is lost may have been carried out, and one that was refused certainly not; the
 //! fencing algorithm lives on the difference. What it never does: decide, repeat a command, log a password.
 
+use super::connection::Connector;
 use super::model;
+use super::tls::Trust;
 use crate::fence::millis;
 use crate::power::DriverError;
-use reqwest::{Method, RequestBuilder, StatusCode, Url, header};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::CryptoProvider;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use hyper::{Method, Request, StatusCode, header};
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use serde::de::DeserializeOwned;
-use sha2::{Digest, Sha256};
 use std::fmt;
-use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
+use url::{Position, Url};
 use vocabulary::{BootDevice, Permit};
 use zeroize::Zeroizing;
-
-/// Longest time for a connection with its handshake: BMCs' processors are small, and take a second for it.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
-/// Longest time for one request, whatever the deadline.
-const REQUEST_MAX: Duration = Duration::from_secs(30);
-/// Largest answer that is read, in bytes. A system of a large server has 20 KiB.
-const ANSWER_MAX: usize = 1 << 20;
-
-/// Whom to believe that it is the BMC.
-#[derive(Clone, PartialEq, Eq)]
-enum Trust {
-    /// Who signed its certificate.
-    Authority(Vec<CertificateDer<'static>>),
-    /// This certificate, by its SHA-256: most BMCs sign their own.
-    Certificate([u8; 32]),
-    /// Anybody: plain HTTP.
-    Nobody,
-}
 
 /// How to reach and enter one BMC.
 #[derive(Clone)]
@@ -151,7 +131,7 @@ pub(super) enum Verb {
 }
 
 pub(super) struct Client {
-    http: reqwest::Client,
+    connector: Connector,
     base: Url,
     user: String,
     password: Zeroizing<String>,
@@ -159,20 +139,10 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(settings: &Settings) -> Result<Client, BadSettings> {
-        let tls = |error: &dyn std::error::Error| BadSettings::Tls(vocabulary::causes(error));
-        let config = tls_config(&settings.trust).map_err(|error| tls(&error))?;
-        let http = reqwest::Client::builder()
-            .tls_backend_preconfigured(config)
-            .no_proxy()
-            .redirect(reqwest::redirect::Policy::none())
-            .connect_timeout(CONNECT_MAX)
-            .timeout(REQUEST_MAX)
-            .tcp_nodelay(true)
-            .build()
-            .map_err(|error| tls(&error))?;
+        let connector = Connector::new(&settings.base, &settings.trust).map_err(BadSettings::Tls)?;
         let (base, user, password) =
             (settings.base.clone(), settings.user.clone(), settings.password.clone());
-        Ok(Client { http, base, user, password })
+        Ok(Client { connector, base, user, password })
     }
 
     pub(super) async fn read<T: DeserializeOwned>(
@@ -182,15 +152,11 @@ impl Client {
     ) -> Result<T, DriverError> {
         let what = format!("read {}", self.place(path));
         let begun = Instant::now();
-        let (status, body) = match self.exchange(self.request(Method::GET, path)?, deadline).await {
-            Ok(answer) => answer,
-            // Nothing was to be changed, so an answer that did not come leaves no doubt.
-            Err(Lost::NotSent(why)) => return Err(unreachable(&what, &why)),
-            Err(Lost::Unanswered(why)) => {
-                let waited = millis(begun.elapsed());
-                return Err(unreachable(&what, &format!("{why}, waited {waited}")));
-            }
-        };
+        let request = self.request(&Method::GET, path, String::new())?;
+        let connection = self.connector.connect(deadline).await.map_err(|why| unreachable(&what, &why))?;
+        // Nothing was to be changed, so an answer that did not come leaves no doubt.
+        let unanswered = |why| unreachable(&what, &format!("{why}, waited {}", millis(begun.elapsed())));
+        let (status, body) = connection.exchange(request, deadline).await.map_err(unanswered)?;
         match status {
             StatusCode::OK => serde_json::from_slice(&body)
                 .map_err(|error| DriverError::Unclear(format!("{what}: not as Redfish has it: {error}"))),
@@ -213,72 +179,46 @@ impl Client {
             Verb::Post => Method::POST,
             Verb::Patch => Method::PATCH,
         };
-        let mut request = self.request(method, path)?.json(body);
-        if let Verb::Patch = verb {
-            // Whatever its version: nobody else sets it between our two requests, and some BMCs insist on the header.
-            request = request.header(header::IF_MATCH, "*");
-        }
+        let request = self.request(&method, path, body.to_string())?;
         let begun = Instant::now();
+        let connection = self.connector.connect(deadline).await.map_err(|why| unreachable(&what, &why))?;
+        // After the handshake, which may take seconds: nothing is waited for between here and the write (R5).
         permit.check().map_err(DriverError::NotPermitted)?;
-        match self.exchange(request, deadline).await {
+        match connection.exchange(request, deadline).await {
             Ok((status, _)) if status.is_success() => Ok(()),
             Ok((status, body)) if status.is_server_error() => {
                 Err(DriverError::Unclear(told(&what, status, &body)))
             }
             Ok((status, body)) => Err(refused(&what, status, &body)),
-            Err(Lost::NotSent(why)) => Err(unreachable(&what, &why)),
-            Err(Lost::Unanswered(_)) => Err(DriverError::NoAnswer { what, waited: millis(begun.elapsed()) }),
+            Err(why) => Err(DriverError::NoAnswer {
+                what: format!("{what} ({why})"),
+                waited: millis(begun.elapsed()),
+            }),
         }
     }
 
-    fn request(&self, method: Method, path: &str) -> Result<RequestBuilder, DriverError> {
-        let url = self.base.join(path).map_err(|error| DriverError::Refused(format!("{path}: {error}")))?;
-        let request = self.http.request(method, url).header(header::ACCEPT, "application/json");
-        Ok(request.header("OData-Version", "4.0").basic_auth(&self.user, Some(self.password.as_str())))
-    }
-
-    async fn exchange(
-        &self,
-        request: RequestBuilder,
-        deadline: Instant,
-    ) -> Result<(StatusCode, Vec<u8>), Lost> {
-        let answered = async {
-            let mut response = request.send().await?;
-            let (status, mut body) = (response.status(), vec![]);
-            while let Some(chunk) = response.chunk().await? {
-                if body.len() + chunk.len() > ANSWER_MAX {
-                    break;
-                }
-                body.extend_from_slice(&chunk);
-            }
-            Ok::<_, reqwest::Error>((status, body))
-        };
-        match timeout_at(deadline, answered).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(Lost::from(error)),
-            Err(_) => Err(Lost::Unanswered("no answer by the deadline".to_owned())),
+    fn request(&self, method: &Method, path: &str, body: String) -> Result<Request<String>, DriverError> {
+        let login = Zeroizing::new(format!("{}:{}", self.user, self.password.as_str()));
+        let mut request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(header::HOST, &self.base[Position::BeforeHost..Position::AfterPort])
+            .header(header::AUTHORIZATION, format!("Basic {}", BASE64_STANDARD.encode(login.as_bytes())))
+            .header(header::ACCEPT, "application/json")
+            .header(header::CONNECTION, "close")
+            .header("OData-Version", "4.0");
+        if !body.is_empty() {
+            request = request.header(header::CONTENT_TYPE, "application/json");
         }
+        if method == Method::PATCH {
+            // Whatever its version: nobody else sets it between our two requests, and some BMCs insist on the header.
+            request = request.header(header::IF_MATCH, "*");
+        }
+        request.body(body).map_err(|error| DriverError::Refused(format!("{path}: {error}")))
     }
 
     fn place(&self, path: &str) -> String {
         format!("{}{path}", self.base.as_str().trim_end_matches('/'))
-    }
-}
-
-/// Why there is no answer.
-enum Lost {
-    /// There was no connection, so nothing was asked.
-    NotSent(String),
-    /// It may have been asked.
-    Unanswered(String),
-}
-
-impl From<reqwest::Error> for Lost {
-    fn from(error: reqwest::Error) -> Lost {
-        // The address is in what we were doing.
-        let error = error.without_url();
-        let why = vocabulary::causes(&error);
-        if error.is_connect() { Lost::NotSent(why) } else { Lost::Unanswered(why) }
     }
 }
 
@@ -298,73 +238,6 @@ fn told(what: &str, status: StatusCode, body: &[u8]) -> String {
     match model::message(body) {
         Some(message) => format!("{what}: {status}: {message}"),
         None => format!("{what}: {status}"),
-    }
-}
-
-fn tls_config(trust: &Trust) -> Result<ClientConfig, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder =
-        ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
-    let mut roots = RootCertStore::empty();
-    match trust {
-        Trust::Authority(certificates) => {
-            certificates.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
-        }
-        Trust::Certificate(hash) => {
-            let pinned = Arc::new(Pinned { hash: *hash, provider });
-            return Ok(builder.dangerous().with_custom_certificate_verifier(pinned).with_no_client_auth());
-        }
-        Trust::Nobody => {}
-    }
-    Ok(builder.with_root_certificates(roots).with_no_client_auth())
-}
-
-/// Believes one certificate, whatever it says of itself; who uses it still has to prove that he has its key.
-#[derive(Debug)]
-struct Pinned {
-    hash: [u8; 32],
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for Pinned {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        _others: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        let found: [u8; 32] = Sha256::digest(certificate).into();
-        if found == self.hash {
-            return Ok(ServerCertVerified::assertion());
-        }
-        let digits: String = found.iter().map(|byte| format!("{byte:02x}")).collect();
-        Err(rustls::Error::General(format!("its certificate has another fingerprint: {digits}")))
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls12_signature(message, certificate, signed, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signed, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }
 

@@ -4,23 +4,36 @@
 //! speak it and not IPMI. What it never does: believe an answer to a command, open a session (BMCs have few, and a member that
 //! died would keep one), follow a redirect, show the password.
 //!
-//! * [`client`]: requests, TLS, what an answer means for a command.
+//! * [`client`]: requests, and what an answer means for a command; over `connection` and `tls`.
 //! * [`model`]: what is read of the BMC's documents; bounded, and pure.
 
+mod boot;
 pub mod client;
+mod connection;
 pub mod model;
+mod tls;
 
 pub use client::{BadSettings, Settings};
 
+use crate::ipmi::lock;
 use crate::power::{Act, DriverError, Look, PowerDriver, Weight};
 use client::Client;
 use model::{Collection, Reset, Root, System};
 use serde_json::json;
 use std::fmt;
-use std::sync::Arc;
-use tokio::sync::Mutex;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{BootDevice, Permit};
+use vocabulary::Permit;
+
+/// Time for a reading outside a fence. The first takes three requests, and slow BMCs need up to 10 s for each
+/// (mrlhansen/idrac_exporter, issue 109). Higher: a spare whose BMC hangs counts as usable for longer.
+const LOOK_MAX: Duration = Duration::from_secs(30);
+/// Bounds of the pause between two looks after a command. Each look costs the BMC a handshake and a password check.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Between them the pause is this fraction of the time waited.
+const PAUSE_FRACTION: u32 = 8;
 
 /// One system behind a BMC. Cheap to clone.
 #[derive(Clone)]
@@ -29,8 +42,18 @@ pub struct Redfish(Arc<Shared>);
 struct Shared {
     client: Client,
     settings: Settings,
-    /// Where the system is, once it was found. Asked one after the other: the second asker need not look.
-    place: Mutex<Option<String>>,
+    /// Never locked across a request, so a fence does not wait for a poll.
+    found: Mutex<Found>,
+}
+
+/// How far the search for the system has come. Each step is kept, so a look that runs out of time helps the next one.
+#[derive(Clone)]
+enum Found {
+    Nothing,
+    Collection(String),
+    Path(String),
+    /// With its last document, from which a command takes its paths and never the power state.
+    System(String, Arc<System>),
 }
 
 impl fmt::Debug for Redfish {
@@ -46,27 +69,42 @@ impl Redfish {
     /// [`BadSettings`] naming the field.
     pub fn new(settings: Settings) -> Result<Redfish, BadSettings> {
         let client = Client::new(&settings)?;
-        Ok(Redfish(Arc::new(Shared { client, settings, place: Mutex::new(None) })))
+        Ok(Redfish(Arc::new(Shared { client, settings, found: Mutex::new(Found::Nothing) })))
     }
 
     /// The system as it is now, in an exchange that begins now, and where it is.
-    async fn system(&self, deadline: Instant) -> Result<(String, System), DriverError> {
-        let mut place = self.0.place.lock().await;
-        let path = match place.as_ref() {
-            Some(path) => path.clone(),
-            None => self.find(deadline).await?,
-        };
-        let read = self.0.client.read::<System>(&path, deadline).await;
-        // A BMC whose firmware was renewed may have put it elsewhere.
-        *place = read.is_ok().then(|| path.clone());
-        Ok((path, read?))
+    async fn system(&self, deadline: Instant) -> Result<(String, Arc<System>), DriverError> {
+        let mut found = lock(&self.0.found).clone();
+        loop {
+            found = self.step(found, deadline).await.inspect_err(|error| {
+                // New firmware may have put it elsewhere. A time-out says nothing about that.
+                if let DriverError::Refused(_) | DriverError::Unclear(_) = error {
+                    *lock(&self.0.found) = Found::Nothing;
+                }
+            })?;
+            *lock(&self.0.found) = found.clone();
+            if let Found::System(path, system) = found {
+                return Ok((path, system));
+            }
+        }
+    }
+
+    /// One request further.
+    async fn step(&self, from: Found, deadline: Instant) -> Result<Found, DriverError> {
+        let client = &self.0.client;
+        Ok(match from {
+            Found::Nothing => Found::Collection(client.read::<Root>("/redfish/v1/", deadline).await?.systems),
+            Found::Collection(path) => Found::Path(self.choose(&client.read(&path, deadline).await?)?),
+            Found::Path(path) | Found::System(path, _) => {
+                let system = client.read(&path, deadline).await?;
+                Found::System(path, Arc::new(system))
+            }
+        })
     }
 
     /// The system of the settings, or the only one.
-    async fn find(&self, deadline: Instant) -> Result<String, DriverError> {
-        let (client, url) = (&self.0.client, self.0.settings.url());
-        let root: Root = client.read("/redfish/v1/", deadline).await?;
-        let systems: Collection = client.read(&root.systems, deadline).await?;
+    fn choose(&self, systems: &Collection) -> Result<String, DriverError> {
+        let url = self.0.settings.url();
         let members = systems.paths();
         let wanted = self.0.settings.system.as_deref();
         let mut found = members.iter().filter(|path| wanted.is_none_or(|id| model::last(path) == id));
@@ -83,29 +121,6 @@ impl Redfish {
             }
         }
     }
-
-    /// Lets the system start from this, the next time only (DSP2046, ComputerSystem, Boot).
-    async fn set_boot(
-        &self,
-        path: &str,
-        device: BootDevice,
-        permit: &dyn Permit,
-        deadline: Instant,
-    ) -> Result<(), DriverError> {
-        let (target, mode) = match device {
-            BootDevice::Pxe => ("Pxe", "Legacy"),
-            BootDevice::PxeUefi => ("Pxe", "UEFI"),
-            BootDevice::Disk => ("Hdd", "Legacy"),
-            BootDevice::DiskUefi => ("Hdd", "UEFI"),
-        };
-        let body = json!({ "Boot": {
-            "BootSourceOverrideEnabled": "Once",
-            "BootSourceOverrideTarget": target,
-            "BootSourceOverrideMode": mode,
-        } });
-        let what = format!("start from {device}");
-        self.0.client.change(client::Verb::Patch, &what, path, &body, permit, deadline).await
-    }
 }
 
 impl PowerDriver for Redfish {
@@ -117,20 +132,40 @@ impl PowerDriver for Redfish {
         Ok(Look { power, identity: system.identity(), weight: Weight::Lasts })
     }
 
+    fn look_max(&self) -> Duration {
+        LOOK_MAX
+    }
+
+    fn act_max(&self) -> Duration {
+        connection::REQUEST_MAX
+    }
+
+    fn pause(&self, waited: Duration) -> Duration {
+        (waited / PAUSE_FRACTION).clamp(PAUSE_MIN, PAUSE_MAX)
+    }
+
     async fn act(&self, act: Act, permit: &dyn Permit, deadline: Instant) -> Result<(), DriverError> {
-        let (path, system) = self.system(deadline).await?;
         let reset = match act {
             Act::On => [Reset::On, Reset::ForceOn].as_slice(),
             Act::Off => &[Reset::ForceOff],
             Act::SoftOff => &[Reset::GracefulShutdown],
             Act::Interrupt => &[Reset::Nmi],
         };
+        // A look precedes every command; reading the system again would cost a slow BMC seconds.
+        let found = lock(&self.0.found).clone();
+        let (path, system) = match found {
+            Found::System(path, system) if system.reset(reset).is_ok() => (path, system),
+            Found::Nothing | Found::Collection(_) | Found::Path(_) | Found::System(..) => {
+                self.system(deadline).await.map_err(DriverError::before_power)?
+            }
+        };
         let (target, reset) = system
             .reset(reset)
             .map_err(|why| DriverError::Refused(format!("{}{path}: {why}", self.0.settings.url())))?;
         // Before each power-on, for BMCs forget it after one start; and what is not accepted must not start another system.
         if let (Act::On, Some(device)) = (act, self.0.settings.boot_device) {
-            self.set_boot(&path, device, permit, deadline).await?;
+            let set = boot::set(&self.0.client, &path, &system, device, permit, deadline).await;
+            set.map_err(DriverError::before_power)?;
         }
         let body = json!({ "ResetType": reset.word() });
         self.0.client.change(client::Verb::Post, reset.word(), &target, &body, permit, deadline).await

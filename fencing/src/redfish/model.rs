@@ -1,9 +1,9 @@
 //! What is read of a BMC's documents: a service root, a collection, a system.
 //!
 //! Why it exists: BMCs answer with hundreds of properties and their makers' own; these are all that count. What it never
-//! does: I/O. Absent and unknown properties are no error until they are needed; paths stay on the BMC.
+//! does: I/O. Absent, null and unknown properties are no error until they are needed; paths stay on the BMC.
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use vocabulary::{Identity, Power};
 
 /// Longest path that is followed, in bytes.
@@ -12,6 +12,11 @@ const PATH_MAX: usize = 256;
 const SYSTEMS_MAX: usize = 64;
 /// Longest text that is shown, in characters.
 const TEXT_MAX: usize = 160;
+
+/// Reads `null` like an absent property: the schemas allow it for nearly all of them.
+fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(from: D) -> Result<T, D::Error> {
+    Ok(Option::deserialize(from)?.unwrap_or_default())
+}
 
 /// The service root (DSP2046, ServiceRoot).
 #[derive(Debug, Deserialize)]
@@ -37,20 +42,20 @@ impl From<RootRead> for Root {
 
 #[derive(Clone, Debug, Default, Deserialize)]
 struct Link {
-    #[serde(rename = "@odata.id", default)]
+    #[serde(rename = "@odata.id", default, deserialize_with = "nullable")]
     id: String,
 }
 
 /// A collection (DSP0266 7.6).
 #[derive(Debug, Deserialize)]
 pub struct Collection {
-    #[serde(rename = "Members", default)]
-    members: Vec<Link>,
+    #[serde(rename = "Members", default, deserialize_with = "nullable")]
+    members: Vec<Option<Link>>,
 }
 
 impl Collection {
     pub fn paths(&self) -> Vec<String> {
-        self.members.iter().take(SYSTEMS_MAX).filter_map(|link| path(link.id.clone())).collect()
+        self.members.iter().flatten().take(SYSTEMS_MAX).filter_map(|link| path(link.id.clone())).collect()
     }
 }
 
@@ -98,14 +103,22 @@ pub struct System {
     uuid: Option<String>,
     #[serde(rename = "SerialNumber")]
     serial: Option<String>,
-    #[serde(rename = "Status", default)]
+    #[serde(rename = "Status", default, deserialize_with = "nullable")]
     status: Status,
-    #[serde(rename = "BootProgress", default)]
+    #[serde(rename = "BootProgress", default, deserialize_with = "nullable")]
     boot_progress: BootProgress,
     #[serde(rename = "LastResetTime")]
     last_reset: Option<String>,
-    #[serde(rename = "Actions", default)]
+    #[serde(rename = "Actions", default, deserialize_with = "nullable")]
     actions: Actions,
+    #[serde(rename = "@Redfish.Settings", default, deserialize_with = "nullable")]
+    settings: SettingsLink,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct SettingsLink {
+    #[serde(rename = "SettingsObject")]
+    object: Option<Link>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -130,11 +143,11 @@ struct Actions {
 
 #[derive(Debug, Default, Deserialize)]
 struct ResetAction {
-    #[serde(default)]
+    #[serde(default, deserialize_with = "nullable")]
     target: String,
     /// Absent: the BMC does not say here, and may say it when it is asked (DSP0266 7.8).
     #[serde(rename = "ResetType@Redfish.AllowableValues")]
-    allowed: Option<Vec<String>>,
+    allowed: Option<Vec<Option<String>>>,
 }
 
 impl System {
@@ -167,16 +180,25 @@ impl System {
         let action = self.actions.reset.as_ref().ok_or("it has no action to change its power")?;
         let target = path(action.target.clone()).ok_or("its action to change its power has no path here")?;
         let is_allowed = |reset: &&Reset| {
-            action.allowed.as_ref().is_none_or(|allowed| allowed.iter().any(|word| word == reset.word()))
+            action
+                .allowed
+                .as_ref()
+                .is_none_or(|allowed| allowed.iter().flatten().any(|word| word == reset.word()))
         };
         match wanted.iter().find(is_allowed) {
             Some(reset) => Ok((target, *reset)),
             None => {
                 let words: Vec<&str> = wanted.iter().map(|reset| reset.word()).collect();
-                let allowed = action.allowed.iter().flatten().map(|word| cut(word)).collect::<Vec<_>>();
+                let allowed =
+                    action.allowed.iter().flatten().flatten().map(|word| cut(word)).collect::<Vec<_>>();
                 Err(format!("it does not allow {}, only: {}", words.join(" or "), cut(&allowed.join(", "))))
             }
         }
+    }
+
+    /// The path of its settings resource, which takes changes for the next start, if it has one.
+    pub fn settings(&self) -> Option<String> {
+        path(self.settings.object.as_ref()?.id.clone())
     }
 
     /// What it says of itself, for people.
@@ -200,8 +222,8 @@ impl System {
 pub fn message(body: &[u8]) -> Option<String> {
     let value: serde_json::Value = serde_json::from_slice(body).ok()?;
     let error = value.get("error")?;
-    let extended = error.get("@Message.ExtendedInfo").and_then(|list| list.get(0)?.get("Message"));
-    let text = extended.or_else(|| error.get("message"))?.as_str()?;
+    let extended = error.get("@Message.ExtendedInfo").and_then(|list| list.get(0)?.get("Message")?.as_str());
+    let text = extended.or_else(|| error.get("message")?.as_str())?;
     Some(cut(text))
 }
 
@@ -229,6 +251,22 @@ mod tests {
         assert_eq!(power("off"), Err("\"off\"".to_owned()));
         assert_eq!(system("{}").power(), Err("not told".to_owned()));
         assert_eq!(system("{\"PowerState\":null}").power(), Err("not told".to_owned()));
+    }
+
+    #[test]
+    fn null_anywhere_leaves_the_rest_readable() {
+        for property in [
+            r#""BootProgress":null,"Status":null,"Actions":null,"@Redfish.Settings":null,"UUID":null"#,
+            r#""BootProgress":{"LastState":null},"@Redfish.Settings":{"SettingsObject":{"@odata.id":null}}"#,
+            r##""Actions":{"#ComputerSystem.Reset":{"target":null,"ResetType@Redfish.AllowableValues":[null]}}"##,
+        ] {
+            assert_eq!(system(&format!(r#"{{"PowerState":"Off",{property}}}"#)).power(), Ok(Power::Off));
+        }
+        let paths = |text| serde_json::from_str::<Collection>(text).unwrap().paths();
+        assert!(paths(r#"{"Members":null}"#).is_empty());
+        assert_eq!(paths(r#"{"Members":[null,{"@odata.id":"/redfish/1"}]}"#), ["/redfish/1"]);
+        let error = br#"{"error":{"message":"general","@Message.ExtendedInfo":[{"Message":null}]}}"#;
+        assert_eq!(message(error).as_deref(), Some("general"));
     }
 
     #[test]

@@ -131,11 +131,11 @@ async fn a_device_is_looked_at_often_at_first_and_seldom_later() {
     fence(&device, &Identity::default(), &Lease::endless(), Instant::now() + Duration::from_millis(256))
         .await;
     let in_the_first_moments = device.state.lock().unwrap().looks;
-    assert!((32..=66).contains(&in_the_first_moments), "{in_the_first_moments}");
+    assert!((6..=10).contains(&in_the_first_moments), "{in_the_first_moments}");
     let device = Scripted::new(Mood::Ignores);
     fence(&device, &Identity::default(), &Lease::endless(), soon()).await;
     let in_a_minute = device.state.lock().unwrap().looks;
-    assert!(in_a_minute < 600, "{in_a_minute}");
+    assert!(in_a_minute < 170, "{in_a_minute}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -143,7 +143,7 @@ async fn what_a_late_device_costs_us_is_a_small_part_of_its_own_delay() {
     let device = Scripted::new(Mood::ObeysLate);
     let outcome = fence(&device, &Identity::default(), &Lease::endless(), soon()).await;
     let Outcome::Done(Seen::OffTwice { already: false, took }) = outcome else { panic!("{outcome:?}") };
-    assert!((200..=206).contains(&took.0), "{took}");
+    assert!((200..=250).contains(&took.0), "{took}");
 }
 
 /// A device that is off, but behind whose address another machine's BMC answers after the command.
@@ -188,7 +188,7 @@ async fn a_shutdown_may_take_minutes_and_one_that_never_ends_is_doubt() {
     let Outcome::Unknown(Doubt::NotSeen { waited, last }) = outcome else { panic!("{outcome:?}") };
     assert!((599_000..=600_000).contains(&waited.0) && last == "on", "{waited} {last}");
     let looks = device.state.lock().unwrap().looks;
-    assert!(looks < 3000, "{looks} looks in ten minutes");
+    assert!(looks < 720, "{looks} looks in ten minutes");
 }
 
 /// A device that reads off once and then nothing.

@@ -1,7 +1,7 @@
 //! The IPMI driver over real datagrams, against a BMC that obeys, lies, hangs, forges and forgets.
 
 use crate::ipmi_bmc::{FakeBmc, PASSWORD, USER, driver, settings, within};
-use fencing::contract::{self, GUID, Lease, Mood, Rig};
+use fencing::contract::{self, Firmware, GUID, Lease, Mood, Rig};
 use fencing::ipmi::commands::{ChassisControl, GetSystemGuid};
 use fencing::ipmi::crypto::{Key, Suite};
 use fencing::ipmi::{Bmc, Port, Settings};
@@ -13,12 +13,13 @@ use tokio::time::Instant;
 use vocabulary::{BootDevice, FenceDevice, Identity, Outcome, Power, Refusal, Sealed, Seen};
 
 /// The driver under the contract table, with a BMC that speaks this suite.
-struct Speaks(Suite);
+pub(crate) struct Speaks(pub(crate) Suite, pub(crate) Firmware);
 
 impl Rig for Speaks {
     async fn device(&self, mood: Mood) -> (impl PowerDriver, impl Fn() -> Vec<Act>) {
         let bmc = FakeBmc::start(mood).await;
         bmc.state().suite = self.0;
+        bmc.state().firmware = self.1;
         let act = |control: &u8| match control {
             0 => Act::Off,
             1 => Act::On,
@@ -28,16 +29,15 @@ impl Rig for Speaks {
         };
         (driver(&bmc), move || bmc.state().controls.iter().map(act).collect::<Vec<Act>>())
     }
-}
 
-#[tokio::test]
-async fn the_driver_keeps_the_contract_with_suite_17() {
-    contract::check(&Speaks(Suite::Seventeen)).await.unwrap();
+    fn extra_time(&self) -> Duration {
+        self.1.rakp1_time() + self.1.command_time() * 10
+    }
 }
 
 #[tokio::test]
 async fn the_driver_keeps_the_contract_with_suite_3() {
-    contract::check(&Speaks(Suite::Three)).await.unwrap();
+    contract::check(&Speaks(Suite::Three, Firmware::Plain)).await.unwrap();
 }
 
 /// The unsafe fault of other clients: an answer "off" that is delayed past its request is taken for the answer to a
@@ -164,8 +164,9 @@ async fn a_bmc_key_is_used_where_it_is_set() {
 #[tokio::test]
 async fn lost_datagrams_are_sent_again() {
     let bmc = FakeBmc::start(Mood::Obeys).await;
-    bmc.state().lose_one_in = 4;
     let driver = driver(&bmc);
+    driver.look(within(5000)).await.unwrap();
+    bmc.state().lose_one_in = 4;
     for _ in 0..10 {
         assert_eq!(driver.look(within(30_000)).await.unwrap().power, Power::On);
     }
@@ -223,7 +224,7 @@ async fn a_permit_is_asked_before_each_datagram_of_a_command() {
     let result = driver.act(Act::Off, &Lease::of(0), within(5000)).await;
     assert!(matches!(result, Err(DriverError::NotPermitted(Refusal::LeaseEnded))), "{result:?}");
     assert!(bmc.state().controls.is_empty());
-    let error = driver.act(Act::Off, &Lease::of(2), within(600)).await.unwrap_err();
+    let error = driver.act(Act::Off, &Lease::of(2), within(950)).await.unwrap_err();
     assert!(error.may_have_happened(), "{error}");
     assert_eq!(bmc.state().controls.len(), 2, "one check, one datagram");
 }

@@ -1,6 +1,6 @@
 //! A small BMC for the driver's tests: real RMCP+ on loopback, with the moods of the contract table and a few more.
 
-use fencing::contract::{GUID, Mood};
+use fencing::contract::{Firmware, GUID, Mood};
 use fencing::ipmi::codec::{self, Datagram, LanMessage, Payload};
 use fencing::ipmi::crypto::{Handshake, Key, SessionKeys, Suite, UserName};
 use fencing::ipmi::rakp::{BmcPart, OpenRequest, OpenResponse, Opened, Rakp1, Rakp2, Rakp3, Rakp4, Status};
@@ -35,6 +35,11 @@ pub(crate) struct State {
     pub(crate) suite: Suite,
     pub(crate) k_g: Option<Key>,
     pub(crate) mood: Mood,
+    pub(crate) firmware: Firmware,
+    /// How many it has received.
+    pub(crate) datagrams: u32,
+    /// The next set-up message of this kind is lost.
+    pub(crate) lose_once: Option<Payload>,
     pub(crate) off_delay: Duration,
     pub(crate) sessions_max: usize,
     /// One in this many datagrams is lost, each way; 0: none.
@@ -100,6 +105,9 @@ impl FakeBmc {
             suite: Suite::Seventeen,
             k_g: None,
             mood,
+            firmware: Firmware::Plain,
+            datagrams: 0,
+            lose_once: None,
             off_delay: Duration::ZERO,
             sessions_max: 15,
             lose_one_in: 0,
@@ -156,6 +164,10 @@ async fn serve(socket: Arc<UdpSocket>, state: Arc<Mutex<State>>) {
     let mut late = JoinSet::new();
     loop {
         let (len, from) = socket.recv_from(&mut buffer).await.unwrap();
+        let delay = state.lock().unwrap().firmware.time_for(&buffer[..len]);
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
         let answers = {
             let mut state = state.lock().unwrap();
             if state.lost() { vec![] } else { state.handle(&buffer[..len]) }
@@ -201,9 +213,15 @@ impl State {
         self.lose_one_in > 0 && self.random.is_multiple_of(self.lose_one_in)
     }
 
-    /// The datagram; empty if its session is gone.
+    fn loses(&mut self, datagram: &[u8]) -> bool {
+        let Ok(Datagram::Setup { payload, .. }) = codec::decode(datagram) else { return false };
+        self.lose_once.take_if(|lost| *lost == payload).is_some()
+    }
+
+    /// The datagram; empty if it is lost or its session is gone.
     fn made(&mut self, answer: Answer) -> Vec<u8> {
         match answer {
+            Answer::Datagram(datagram) if self.loses(&datagram) => vec![],
             Answer::Datagram(datagram) => datagram,
             Answer::InSession(id, message) => {
                 let Some(session) = self.sessions.get_mut(&id) else {
@@ -213,13 +231,15 @@ impl State {
                     return vec![];
                 };
                 session.sequence += 1;
-                codec::seal(keys, session.handshake.console_session, session.sequence, [7; 16], &message)
+                let (console, bytes) = (session.handshake.console_session, self.firmware.encode(&message));
+                codec::protect(keys, console, session.sequence, [7; 16], codec::Carried::Lan, &bytes)
             }
         }
     }
 
     fn handle(&mut self, datagram: &[u8]) -> Answers {
-        if self.mood == Mood::Deaf {
+        self.datagrams += 1;
+        if self.mood == Mood::Deaf || self.loses(datagram) {
             return vec![];
         }
         match codec::decode(datagram) {
@@ -269,6 +289,7 @@ impl State {
             return vec![];
         };
         let handshake = &mut session.handshake;
+        handshake.bmc_random[0] += u8::from(self.firmware.redraws_random());
         let result = if request.user.as_bytes() == USER.as_bytes() {
             (handshake.console_random, handshake.role) = (request.console_random, request.role);
             handshake.user = request.user;
@@ -395,8 +416,11 @@ impl State {
             }
             (0x06, 0x01) => {
                 self.device_ids += 1;
-                answer(0, &[0x20, 1, 2, 3, 2, 0x9f, 0x91, 0x12, 0, 2, 0x0f])
+                let [low, middle, high] = self.firmware.manufacturer();
+                answer(0, &[0x20, 1, 2, 3, 2, 0x9f, low, middle, high, 2, 0x0f])
             }
+            // Activate Payload, with a wrong port as from an Asus P5M2 (FreeIPMI's SOL issue 3).
+            (0x06, 0x48) => answer(0, &[0; 12]),
             (0x06, 0x37) if self.mood == Mood::OtherIdentity => answer(0, &[0xff; 16]),
             (0x06, 0x37) if self.mood == Mood::NoIdentity => answer(0, &[0; 16]),
             (0x06, 0x37) => answer(0, &guid()),

@@ -17,13 +17,16 @@ mod contract;
 mod diagnosis;
 mod ipmi;
 mod ipmi_bmc;
+mod ipmi_firmware;
 mod ironic;
 mod live;
 mod redfish;
 mod redfish_bmc;
+mod redfish_firmware;
 mod real {
     mod ipmi_sim;
     mod sushy;
+    mod tls;
 }
 
 #[path = "../../../openstack/tests/support/own_address.rs"]

@@ -1,27 +1,12 @@
-//! The Redfish driver: the contract table against a BMC with moods.
+//! The Redfish driver: boot device, diagnosis and passwords.
 
 use crate::redfish_bmc::{Bmc, USER, serve, settings};
 use crate::{PATIENCE, within};
-use fencing::contract::{self, Lease, Mood, Rig};
+use fencing::contract::{Lease, Mood};
 use fencing::redfish::{Redfish, Settings};
 use fencing::{Act, DriverError, PowerDriver};
 use serde_json::{Value, json};
 use vocabulary::{BootDevice, Refusal};
-
-struct Bmcs;
-
-impl Rig for Bmcs {
-    async fn device(&self, mood: Mood) -> (impl PowerDriver, impl Fn() -> Vec<Act>) {
-        let bmc = Bmc::new(mood);
-        let driver = Redfish::new(settings(serve(bmc.clone()).await)).unwrap();
-        (driver, move || bmc.lock().unwrap().commands.clone())
-    }
-}
-
-#[tokio::test]
-async fn the_driver_keeps_the_contract() {
-    contract::check(&Bmcs).await.unwrap_or_else(|broken| panic!("{broken}"));
-}
 
 #[tokio::test]
 async fn the_boot_source_is_set_before_each_power_on_and_only_then() {

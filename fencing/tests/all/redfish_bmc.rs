@@ -1,29 +1,83 @@
-//! A BMC that speaks Redfish, with the moods of the contract table.
+//! A BMC that speaks Redfish, with the moods of the contract table and the habits of real firmware.
 
 use axum::Json;
 use axum::Router;
 use axum::body::Bytes;
-use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode};
+use axum::extract::connect_info::{ConnectInfo, Connected};
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, patch, post};
+use axum::serve::IncomingStream;
 use fencing::Act;
 use fencing::contract::{GUID, Mood};
 use fencing::redfish::Settings;
 use serde_json::{Value, json};
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::net::TcpListener;
+use tokio::time::{Instant, sleep};
 use vocabulary::Power;
 
 pub(crate) const USER: &str = "ha";
 pub(crate) const PASSWORD: &[u8] = b"open sesame";
 pub(crate) const SYSTEM: &str = "/redfish/v1/Systems/1";
 
+/// Habits by vendor and release, as the cited reports tell them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Firmware {
+    Plain,
+    /// Rejects the boot mode (community.general, issue 3509) and loses a second request on a connection
+    /// (DMTF/python-redfish-library, issue 64).
+    Ilo5,
+    /// Takes the boot override only at `Settings` (community.general, issue 11297).
+    Idrac10,
+    /// Takes it only at `SD` (DMTF/Redfish-Tacklebox, issue 111), and only with the mode (DMTF/Redfishtool, pull request 106).
+    Ami,
+    /// Takes it only with the mode (Ironic, `VENDORS_REQUIRING_FULL_BOOT_REQUEST`).
+    Supermicro,
+    /// Sends `null` where the schema of ComputerSystem allows it.
+    Nulls,
+    /// Takes its time for every request; scaled down from seconds (fwupd, pull request 7611).
+    Slow,
+}
+
+impl Firmware {
+    pub(crate) const ALL: [Firmware; 7] =
+        [Self::Plain, Self::Ilo5, Self::Idrac10, Self::Ami, Self::Supermicro, Self::Nulls, Self::Slow];
+
+    pub(crate) fn delay(self) -> Duration {
+        Duration::from_millis(if self == Firmware::Slow { 60 } else { 0 })
+    }
+
+    fn settings(self) -> Option<String> {
+        match self {
+            Firmware::Idrac10 => Some(format!("{SYSTEM}/Settings")),
+            Firmware::Ami => Some(format!("{SYSTEM}/SD")),
+            _ => None,
+        }
+    }
+
+    fn takes_boot(self, path: &str, has_mode: bool) -> bool {
+        let fits = match self {
+            Firmware::Ilo5 => !has_mode,
+            Firmware::Ami | Firmware::Supermicro => has_mode,
+            _ => true,
+        };
+        fits && path == self.settings().as_deref().unwrap_or(SYSTEM)
+    }
+}
+
 /// What the BMC knows and was told.
 pub(crate) struct Bmc {
     pub(crate) mood: Mood,
+    pub(crate) firmware: Firmware,
+    /// How long a request, given as "METHOD path", waits before it is worked on.
+    pub(crate) delay: fn(&str) -> Duration,
+    pub(crate) requests: u32,
     pub(crate) power: Power,
     /// When it was told to switch off.
     told: Option<Instant>,
@@ -38,7 +92,17 @@ pub(crate) type Shared = Arc<Mutex<Bmc>>;
 impl Bmc {
     pub(crate) fn new(mood: Mood) -> Shared {
         let power = if mood == Mood::AlreadyOff { Power::Off } else { Power::On };
-        Arc::new(Mutex::new(Bmc { mood, power, told: None, looks: 0, commands: vec![], boots: vec![] }))
+        Arc::new(Mutex::new(Bmc {
+            mood,
+            firmware: Firmware::Plain,
+            delay: |_| Duration::ZERO,
+            requests: 0,
+            power,
+            told: None,
+            looks: 0,
+            commands: vec![],
+            boots: vec![],
+        }))
     }
 
     /// The next reading.
@@ -118,11 +182,20 @@ async fn system(State(bmc): State<Shared>, headers: HeaderMap) -> Response {
             json!(format!("{a}-{b}-{c}-{d}-{e}").to_uppercase())
         }
     };
-    Json(json!({
+    let mut system = json!({
         "PowerState": power, "UUID": uuid, "Oem": { "x": [1, 2] }, "Status": { "Health": "Critical" },
         "Actions": { "#ComputerSystem.Reset": { "target": format!("{SYSTEM}/Actions/ComputerSystem.Reset") } },
-    }))
-    .into_response()
+    });
+    if let Some(path) = bmc.firmware.settings() {
+        system["@Redfish.Settings"] = json!({ "SettingsObject": { "@odata.id": path } });
+    }
+    if bmc.firmware == Firmware::Nulls {
+        for property in ["BootProgress", "SerialNumber"] {
+            system[property] = Value::Null;
+        }
+        system["Status"]["Health"] = Value::Null;
+    }
+    Json(system).into_response()
 }
 
 async fn reset(State(bmc): State<Shared>, headers: HeaderMap, body: Bytes) -> Response {
@@ -144,10 +217,43 @@ async fn reset(State(bmc): State<Shared>, headers: HeaderMap, body: Bytes) -> Re
     }
 }
 
-async fn set(State(bmc): State<Shared>, headers: HeaderMap, body: Bytes) -> Response {
+async fn set(State(bmc): State<Shared>, uri: Uri, headers: HeaderMap, body: Bytes) -> Response {
     assert!(lets_in(&headers) && headers.get("if-match").is_some_and(|value| value == "*"));
-    bmc.lock().unwrap().boots.push(serde_json::from_slice(&body).unwrap());
+    let (mut bmc, body) = (bmc.lock().unwrap(), serde_json::from_slice::<Value>(&body).unwrap());
+    let has_mode = body["Boot"]["BootSourceOverrideMode"].is_string();
+    if bmc.mood == Mood::Refuses || !bmc.firmware.takes_boot(uri.path(), has_mode) {
+        return error(StatusCode::BAD_REQUEST, "read-only property");
+    }
+    bmc.boots.push(body);
     StatusCode::OK.into_response()
+}
+
+/// Whether a connection has carried a request.
+#[derive(Clone, Default)]
+struct Used(Arc<AtomicBool>);
+
+impl Connected<IncomingStream<'_, TcpListener>> for Used {
+    fn connect_info(_: IncomingStream<'_, TcpListener>) -> Used {
+        Used::default()
+    }
+}
+
+async fn habits(
+    State(bmc): State<Shared>,
+    ConnectInfo(used): ConnectInfo<Used>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let (firmware, delay) = {
+        let mut bmc = bmc.lock().unwrap();
+        bmc.requests += 1;
+        (bmc.firmware, bmc.firmware.delay() + (bmc.delay)(&format!("{} {}", request.method(), request.uri())))
+    };
+    if used.0.swap(true, Ordering::SeqCst) && firmware == Firmware::Ilo5 {
+        return never().await;
+    }
+    sleep(delay).await;
+    next.run(request).await
 }
 
 pub(crate) async fn serve(bmc: Shared) -> SocketAddr {
@@ -157,8 +263,11 @@ pub(crate) async fn serve(bmc: Shared) -> SocketAddr {
         .route(SYSTEM, get(system))
         .route(SYSTEM, patch(set))
         .route(&format!("{SYSTEM}/Actions/ComputerSystem.Reset"), post(reset))
-        .with_state(bmc);
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        .route(&format!("{SYSTEM}/{{settings}}"), patch(set))
+        .layer(from_fn_with_state(bmc.clone(), habits))
+        .with_state(bmc)
+        .into_make_service_with_connect_info::<Used>();
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let at = listener.local_addr().unwrap();
     tokio::spawn(async move { axum::serve(listener, router).await });
     at

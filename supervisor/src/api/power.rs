@@ -15,7 +15,9 @@ use axum::{Extension, Json};
 use fencing::{Look, Weight};
 use policies::{Command, Hand, Node, NodeId, Power, Refusal};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use utoipa::ToSchema;
 
 /// An order to switch a node's power.
@@ -39,7 +41,9 @@ pub(super) async fn look(
     let node = node.ok_or_else(|| Problem::not_there(&format!("node {name}"), "node list"))?;
     let (answer, looks) = oneshot::channel();
     let gone = || Problem::new(Code::NotYet, "this member is starting or stopping", "try again");
-    state.ask.send(Question::Power(name.clone(), answer)).await.map_err(|_| gone())?;
+    // A BMC that hangs is reported beside the others, before the request itself times out.
+    let deadline = Instant::now() + Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
+    state.ask.send(Question::Power(name.clone(), deadline, answer)).await.map_err(|_| gone())?;
     let looks = looks.await.map_err(|_| gone())?;
     let levels = node.fencing.iter().zip(looks);
     let levels = levels.map(|(device, look)| level(&node, device.place(), look)).collect();

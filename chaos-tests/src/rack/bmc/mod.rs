@@ -108,8 +108,9 @@ impl Task {
         if let Some(power) = answer.told {
             self.world.record(Change::Told { node: self.node.clone(), on: power == Power::On });
         }
-        if mood.reply_delay.0 > 0 {
-            sleep(Duration::from_millis(mood.reply_delay.0)).await;
+        let delay = Duration::from_millis(mood.reply_delay.0) + mood.firmware.time_for(datagram);
+        if !delay.is_zero() {
+            sleep(delay).await;
         }
         if let Err(error) = self.socket.send_to(&answer.datagram, from).await {
             debug!(node = %self.node, %error, "answer of a BMC");
@@ -136,6 +137,7 @@ impl Task {
             power: self.chassis.power(),
             refuses_power: mood.honesty == super::fault::Honesty::Refuses,
             sessions_max: mood.sessions_max,
+            firmware: mood.firmware,
         }
     }
 }

@@ -8,6 +8,7 @@
 use super::unit::{Caller, Reply, Then, Unit};
 use crate::rack::chassis::Control;
 use crate::rack::machine::Life;
+use fencing::contract::Firmware;
 use fencing::ipmi::codec::{self, BMC_ADDRESS, Datagram, LanMessage, Payload, Protected};
 use fencing::ipmi::crypto::{Handshake, Key, SessionKeys, Suite, UserName};
 use fencing::ipmi::rakp::{BmcPart, OpenRequest, OpenResponse, Opened, Rakp1, Rakp2, Rakp3, Rakp4, Status};
@@ -50,6 +51,7 @@ pub struct Surroundings {
     pub refuses_power: bool,
     /// Sessions at the same time.
     pub sessions_max: usize,
+    pub firmware: Firmware,
 }
 
 /// What a datagram leads to.
@@ -192,7 +194,7 @@ impl Bmc {
             }
             Payload::Rakp1 => {
                 let rakp1 = Rakp1::decode(bytes).ok()?;
-                let rakp2 = self.greet(rakp1, around.now, random)?;
+                let rakp2 = self.greet(rakp1, around, random)?;
                 Some(codec::setup(Payload::Rakp2, &rakp2.encode()))
             }
             Payload::Rakp3 => {
@@ -243,11 +245,11 @@ impl Bmc {
         self.newest_session
     }
 
-    fn greet(&mut self, rakp1: Rakp1, now: Duration, random: &mut impl Rng) -> Option<Rakp2> {
+    fn greet(&mut self, rakp1: Rakp1, around: Surroundings, random: &mut impl Rng) -> Option<Rakp2> {
         let Some(session) = self.sessions.get_mut(&rakp1.bmc_session) else {
             return Some(Rakp2 { tag: rakp1.tag, console_session: 0, result: Err(Status::INVALID_SESSION) });
         };
-        session.heard = now;
+        session.heard = around.now;
         let tag = rakp1.tag;
         let handshake = match &session.stage {
             Stage::Opened { request, suite } => Handshake {
@@ -260,6 +262,9 @@ impl Bmc {
                 role: rakp1.role,
                 user: rakp1.user,
             },
+            Stage::Greeted { handshake } if around.firmware.redraws_random() => {
+                Handshake { bmc_random: random.random(), ..handshake.clone() }
+            }
             // The same RAKP 1 again gets the same answer; anything else at this stage is not answered.
             Stage::Greeted { handshake }
                 if handshake.console_random == rakp1.console_random
@@ -359,9 +364,10 @@ impl Bmc {
             Then::Close => close = true,
         }
         active.sent = active.sent.wrapping_add(1).max(1);
-        let reply = request.response(completion, &data);
+        let reply = around.firmware.encode(&request.response(completion, &data));
         let console = active.handshake.console_session;
-        let datagram = codec::seal(&active.keys, console, active.sent, random.random(), &reply);
+        let datagram =
+            codec::protect(&active.keys, console, active.sent, random.random(), codec::Carried::Lan, &reply);
         if close {
             self.sessions.remove(&packet.session);
         }

@@ -28,6 +28,7 @@ fn bench() -> Bench {
         power: Power::On,
         refuses_power: false,
         sessions_max: 2,
+        firmware: fencing::contract::Firmware::Plain,
     };
     Bench { bmc: Bmc::new(account), around, random: StdRng::seed_from_u64(1) }
 }

@@ -152,7 +152,10 @@ impl Unit {
     fn app(&mut self, command: u8, data: &[u8], caller: Caller, around: Surroundings) -> Reply {
         match (command, data) {
             // Get Device ID (§20.1): IPMI 2.0, with chassis, SEL, SDR and sensors.
-            (0x01, []) => Reply::ok([0x20, 0x81, 2, 0, 0x02, 0x87, 0, 0, 0, 0, 0]),
+            (0x01, []) => {
+                let [low, middle, high] = around.firmware.manufacturer();
+                Reply::ok([0x20, 0x81, 2, 0, 0x02, 0x87, low, middle, high, 0, 0])
+            }
             // Get Self Test Results (§20.4): no error.
             (0x04, []) => Reply::ok([0x55, 0]),
             // Get Device GUID (§20.8), Get System GUID (§22.14).

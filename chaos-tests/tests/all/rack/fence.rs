@@ -2,6 +2,7 @@
 
 use super::*;
 use chaos_tests::rack::{Change, Fault, Life, MoodChange, Rack, RackSpec};
+use fencing::contract::Firmware;
 use fencing::ipmi::Port;
 use fencing::ipmi::commands::{ResetWatchdog, SetWatchdog, WatchdogAction, WatchdogUse};
 use fencing::{Bmc, PowerDriver, fence, interrupt, power_on, shut_down};
@@ -48,6 +49,26 @@ async fn a_hung_machine_is_seen_off_and_its_processes_are_gone() {
         assert!(rack.reaches(&node(1), Life::Running, Instant::now() + PATIENCE).await);
         rack.stop().await;
     }
+}
+
+#[tokio::test]
+async fn a_machine_is_fenced_whatever_the_firmware_of_its_bmc() {
+    let (rack, _dir) = start(&spec(5, 0)).await;
+    let port = Port::new();
+    let mut fences = tokio::task::JoinSet::new();
+    for (number, firmware) in (1..).zip(Firmware::ALL) {
+        assert!(rack.fault(&node(number), Fault::BmcMood { mood: MoodChange::Firmware(firmware) }).await);
+        let (driver, identity) = driver(&rack, number, &port);
+        fences.spawn(async move {
+            let began = Instant::now();
+            let outcome = fence(&driver, &identity, &Always, began + PATIENCE).await;
+            assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { .. })), "{firmware:?}: {outcome:?}");
+            assert!(began.elapsed() >= firmware.rakp1_time() + firmware.command_time(), "{firmware:?}");
+        });
+    }
+    fences.join_all().await;
+    assert!(rack.status().machines.values().all(|machine| machine.life == Life::Off));
+    rack.stop().await;
 }
 
 /// The node's system arms and feeds it over the same commands, from its own side.

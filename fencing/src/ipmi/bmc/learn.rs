@@ -27,7 +27,7 @@ const LEARN_EVERY: Duration = Duration::from_secs(10);
 const LEARN_MAX: Duration = Duration::from_secs(120);
 /// Longest wait for one answer of it: a fence may wait behind it in the queue.
 const LEARN_WAIT: Duration = Duration::from_secs(1);
-/// Pause after each record, for whoever waits for the BMC, and for its small processor.
+/// Shortest pause after each record, for whoever waits for the BMC. A slow BMC rests for as long as the record took.
 const LEARN_PAUSE: Duration = Duration::from_millis(20);
 /// Walks at the same time.
 const LEARNING_IN_FLIGHT_MAX: usize = 8;
@@ -66,13 +66,18 @@ impl Bmc {
     async fn walk_records(&self, found: &mut Vec<Sensor>, deadline: Instant) -> Result<(), DriverError> {
         let (mut id, mut in_pieces) = (0, false);
         for _ in 0..sensors::RECORDS_MAX {
+            if !self.0.port.keeps_sessions() {
+                let what = "read the sensor list: stopped to free the session for the leader".to_owned();
+                return Err(DriverError::Unreachable { what, source: None });
+            }
+            let asked = Instant::now();
             let SdrPiece { next, data } = self.record(id, &mut in_pieces, deadline).await?;
             found.extend(sensors::described(&data));
             if next == SDR_END {
                 break;
             }
             id = next;
-            sleep(LEARN_PAUSE).await;
+            sleep(LEARN_PAUSE.max(asked.elapsed())).await;
         }
         Ok(())
     }
@@ -137,7 +142,7 @@ impl Shared {
     /// True if it has a session and nobody is using it, and its sensors are not known, or not any more.
     fn is_to_be_learned(&self) -> bool {
         let is_due = lock(&self.sensors).as_ref().is_none_or(|learned| learned.until <= Instant::now());
-        is_due && self.idle(Duration::ZERO).is_some()
+        is_due && self.port.keeps_sessions() && self.idle(Duration::ZERO).is_some()
     }
 }
 

@@ -325,7 +325,7 @@ impl World {
             }
             Event::PowerRead { to, node } => {
                 let power = self.machines.get(&node).and_then(Machine::read_power);
-                self.feed(to, Input::PowerRead { node, power });
+                self.feed(to, Input::PowerRead { node, power, took: Millis(0) });
             }
             Event::Report { to, report } => self.feed(to, Input::Report(report)),
             Event::Strike(to, effect) if self.wants(to, &effect) => self.strike(&effect),

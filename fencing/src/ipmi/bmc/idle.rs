@@ -1,0 +1,70 @@
+//! What becomes of sessions that nobody is using: the leader keeps them alive, other members close them.
+//!
+//! Why it exists: a fence should not wait for a log-in, and a BMC may have only one free slot, which the leader needs.
+//! What it never does: open a session, or wait in a BMC's queue.
+
+use super::super::codec::LanMessage;
+use super::super::live::Live;
+use super::super::port::lock;
+use super::Shared;
+use ipmi_rs_core::app::GetDeviceId;
+use ipmi_rs_core::connection::Message;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+use tokio::sync::MutexGuard;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+/// How often the idle sessions are looked for.
+const KEEP_ALIVE_TICKS: u32 = 5;
+/// How long a kept-alive session may take to answer; then it is given up and opened again when it is needed.
+const KEEP_ALIVE_WAIT: Duration = Duration::from_secs(2);
+/// Sessions that are kept alive at the same moment.
+const KEEP_ALIVES_IN_FLIGHT_MAX: usize = 64;
+
+impl Shared {
+    /// The queue, if its session is idle for at least that long and nobody is using it.
+    pub(super) fn idle(&self, at_least: Duration) -> Option<MutexGuard<'_, Option<Live>>> {
+        let slot = self.session.try_lock().ok()?;
+        let idle = slot.as_ref().is_some_and(|live| live.last_used().elapsed() >= at_least);
+        idle.then_some(slot)
+    }
+
+    /// Asks something small; a session that does not answer is given up.
+    async fn keep_alive(&self, idle_max: Duration) {
+        let Some(mut slot) = self.idle(idle_max) else { return };
+        let Some(live) = slot.as_mut() else { return };
+        let message: Message = GetDeviceId.into();
+        let mut request = LanMessage::request(message.netfn_raw(), message.cmd(), 0, Vec::new());
+        let deadline = Instant::now() + KEEP_ALIVE_WAIT;
+        if let Err(why) = live.exchange(&mut request, None, true, &mut 0, deadline).await {
+            tracing::debug!(bmc = self.settings.address, ?why, "idle session lost");
+            *slot = None;
+        }
+    }
+
+    /// Closes the session if it has been idle for that long.
+    pub(in super::super) fn close_idle(&self, at_least: Duration) {
+        if let Some(mut slot) = self.idle(at_least) {
+            *slot = None;
+        }
+    }
+}
+
+/// Keeps the idle sessions of all BMCs alive, for ever; ends when the port is dropped.
+pub(in super::super) async fn keep_alive(bmcs: Arc<Mutex<Vec<Weak<Shared>>>>, idle_max: Duration) {
+    let mut ticks = tokio::time::interval((idle_max / KEEP_ALIVE_TICKS).max(Duration::from_millis(1)));
+    loop {
+        ticks.tick().await;
+        lock(&bmcs).retain(|bmc| bmc.strong_count() > 0);
+        let known: Vec<_> = lock(&bmcs).iter().filter_map(Weak::upgrade).collect();
+        let mut asking = JoinSet::new();
+        for bmc in known.into_iter().filter(|bmc| bmc.idle(idle_max).is_some()) {
+            if asking.len() >= KEEP_ALIVES_IN_FLIGHT_MAX {
+                asking.join_next().await;
+            }
+            asking.spawn(async move { bmc.keep_alive(idle_max).await });
+        }
+        while asking.join_next().await.is_some() {}
+    }
+}

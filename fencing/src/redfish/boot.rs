@@ -1,0 +1,50 @@
+//! Sets the boot override for the next start (DSP2046, ComputerSystem, Boot).
+//!
+//! Why it exists: no single request suits all vendors. Supermicro wants the boot mode (Ironic,
+//! `VENDORS_REQUIRING_FULL_BOOT_REQUEST`), HPE rejects it (community.general, issue 3509), and iDRAC10 and AMI take the override
+//! only at the settings resource (community.general, issue 11297; DMTF/Redfish-Tacklebox, issue 111).
+//! What it never does: go on after a request that was not answered.
+
+use super::client::{Client, Verb};
+use super::model::System;
+use crate::power::DriverError;
+use serde_json::json;
+use tokio::time::Instant;
+use vocabulary::{BootDevice, Permit};
+
+/// Tries the system at `path` and then its settings resource, each with the mode and then without.
+pub(super) async fn set(
+    client: &Client,
+    path: &str,
+    system: &System,
+    device: BootDevice,
+    permit: &dyn Permit,
+    deadline: Instant,
+) -> Result<(), DriverError> {
+    let (target, mode) = match device {
+        BootDevice::Pxe => ("Pxe", "Legacy"),
+        BootDevice::PxeUefi => ("Pxe", "UEFI"),
+        BootDevice::Disk => ("Hdd", "Legacy"),
+        BootDevice::DiskUefi => ("Hdd", "UEFI"),
+    };
+    let with_mode = json!({ "Boot": {
+        "BootSourceOverrideEnabled": "Once",
+        "BootSourceOverrideTarget": target,
+        "BootSourceOverrideMode": mode,
+    } });
+    let without =
+        json!({ "Boot": { "BootSourceOverrideEnabled": "Once", "BootSourceOverrideTarget": target } });
+    let what = format!("start from {device}");
+    let mut refusals = vec![];
+    for path in std::iter::once(path.to_owned()).chain(system.settings()) {
+        for body in [&with_mode, &without] {
+            match client.change(Verb::Patch, &what, &path, body, permit, deadline).await {
+                Err(DriverError::Refused(why) | DriverError::Unclear(why)) => refusals.push(why),
+                ended => return ended,
+            }
+        }
+    }
+    refusals.dedup();
+    let advice = "set the boot order in the firmware and remove `boot_device`";
+    Err(DriverError::Refused(format!("{}; not switched on: {advice}", refusals.join("; "))))
+}

@@ -1,0 +1,142 @@
+//! One connection to a BMC, for one request.
+//!
+//! Why it exists: connecting and sending are separate steps, so the caller can check its lease between them and knows that
+//! nothing was sent if the first fails. What it never does: reuse a connection. BMCs close them without notice, and a command
+//! written to such a one is lost (sushy, `connector.py`; DMTF/python-redfish-library, issue 64).
+
+use super::tls::{Tls, Trust};
+use hyper::body::Body as _;
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use rustls::AlertDescription::{HandshakeFailure, InsufficientSecurity, ProtocolVersion};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_rustls::TlsConnector;
+use url::Url;
+use vocabulary::causes;
+
+/// Time for a TCP connection to one address: three SYNs. The BMC's kernel answers them, however slow its web server is.
+const CONNECT_MAX: Duration = Duration::from_secs(4);
+/// Longest wait for a handshake, and for an answer, whatever the deadline. As in sushy, `connector.py`.
+pub(super) const REQUEST_MAX: Duration = Duration::from_secs(60);
+/// Largest answer that is read, in bytes. A system of a large server has 20 KiB.
+const ANSWER_MAX: usize = 1 << 20;
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
+pub(super) struct Connector {
+    host: String,
+    port: u16,
+    tls: Option<Tls>,
+}
+
+pub(super) struct Connection(Box<dyn Stream>);
+
+impl Connector {
+    pub(super) fn new(base: &Url, trust: &Trust) -> Result<Connector, String> {
+        let (host, port) = base.host_str().zip(base.port_or_known_default()).ok_or("the url has no host")?;
+        let tls = Tls::new(trust).map_err(|error| causes(&error))?;
+        Ok(Connector { host: host.trim_matches(['[', ']']).to_owned(), port, tls })
+    }
+
+    /// A connection with its handshake done, or why there is none.
+    pub(super) async fn connect(&self, deadline: Instant) -> Result<Connection, String> {
+        let connecting = async {
+            let Some(tls) = &self.tls else { return Ok(Connection(Box::new(self.tcp().await?))) };
+            let tried = tls.config();
+            match self.handshake(Arc::clone(&tried)).await {
+                Err(_) if !Arc::ptr_eq(&tried, &tls.config()) => self.handshake(tls.config()).await,
+                connected => connected,
+            }
+        };
+        match timeout_at(deadline.min(Instant::now() + REQUEST_MAX), connecting).await {
+            Ok(Ok(connection)) if Instant::now() < deadline => Ok(connection),
+            Ok(Err(error)) => Err(explain(&error)),
+            Ok(Ok(_)) | Err(_) => Err("no connection by the deadline".to_owned()),
+        }
+    }
+
+    async fn tcp(&self) -> io::Result<TcpStream> {
+        let mut failure = io::Error::other("the name has no address");
+        for address in lookup_host((self.host.as_str(), self.port)).await? {
+            match timeout(CONNECT_MAX, TcpStream::connect(address)).await {
+                Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| stream),
+                Ok(Err(error)) => failure = error,
+                Err(_) => failure = io::ErrorKind::TimedOut.into(),
+            }
+        }
+        Err(failure)
+    }
+
+    async fn handshake(&self, config: Arc<ClientConfig>) -> io::Result<Connection> {
+        let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
+        let stream = TlsConnector::from(config).connect(name, self.tcp().await?).await?;
+        Ok(Connection(Box::new(stream)))
+    }
+}
+
+fn explain(error: &io::Error) -> String {
+    let advice = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(
+            rustls::Error::AlertReceived(HandshakeFailure | InsufficientSecurity | ProtocolVersion)
+            | rustls::Error::PeerIncompatible(_),
+        ) => "; enable TLS 1.2 with ECDHE and AES-GCM on the BMC, or use the ipmi driver",
+        Some(rustls::Error::InvalidCertificate(_)) => {
+            "; renew the BMC's certificate, or pin it with `fingerprint` in place of `ca`"
+        }
+        Some(_) | None => "",
+    };
+    format!("connect: {}{advice}", causes(error))
+}
+
+impl Connection {
+    /// Writes the request when it is first polled, and reads the answer. After an error the BMC may have the request.
+    pub(super) async fn exchange(
+        self,
+        request: Request<String>,
+        deadline: Instant,
+    ) -> Result<(StatusCode, Vec<u8>), String> {
+        match timeout_at(deadline.min(Instant::now() + REQUEST_MAX), self.send(request)).await {
+            Ok(answered) => answered.map_err(|error| causes(&error)),
+            Err(_) => Err("no answer by the deadline".to_owned()),
+        }
+    }
+
+    async fn send(self, request: Request<String>) -> hyper::Result<(StatusCode, Vec<u8>)> {
+        // Despite its name this does no I/O.
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(self.0)).await?;
+        let response = sender.send_request(request);
+        let mut answer = pin!(async {
+            let (head, mut frames) = response.await?.into_parts();
+            let mut body = vec![];
+            while let Some(frame) = poll_fn(|context| Pin::new(&mut frames).poll_frame(context)).await {
+                match frame.map(|frame| frame.into_data().unwrap_or_default()) {
+                    Ok(data) if body.len() + data.len() <= ANSWER_MAX => body.extend_from_slice(&data),
+                    Ok(_) => break,
+                    // A body may end with the connection, without TLS' close_notify. If it is cut short it is no JSON.
+                    Err(error) => {
+                        tracing::debug!(%error, "read the end of a BMC's answer");
+                        break;
+                    }
+                }
+            }
+            Ok((head.status, body))
+        });
+        // Driven here and not in a task of its own, which could write after the caller has given up.
+        let ended = tokio::select! {
+            biased;
+            ended = connection => ended,
+            answer = &mut answer => return answer,
+        };
+        answer.await.map_err(|unanswered| ended.err().unwrap_or(unanswered))
+    }
+}

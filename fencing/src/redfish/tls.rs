@@ -1,0 +1,153 @@
+//! Which certificate of a BMC is trusted, and the TLS configuration that follows from it.
+//!
+//! Why it exists: old firmware has certificates that rustls rejects: X.509 version 1 (openbmc/bmcweb, issue 140), RSA keys of
+//! 1024 bits. An operator who pins one has vouched for it, so only its key is looked at.
+//! What it never does: skip the proof that the BMC has that key, or relax anything for a certificate that is not pinned.
+
+use ring::signature::{RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY, UnparsedPublicKey};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use sha2::{Digest, Sha256};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use x509_parser::public_key::PublicKey;
+use x509_parser::x509::SubjectPublicKeyInfo;
+
+/// The shortest RSA modulus that rustls verifies, in bytes.
+const RSA_BYTES_MIN: usize = 256;
+
+/// Whom to believe that it is the BMC.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Trust {
+    /// Who signed its certificate.
+    Authority(Vec<CertificateDer<'static>>),
+    /// This certificate, by its SHA-256: most BMCs sign their own.
+    Certificate([u8; 32]),
+    /// Anybody: plain HTTP.
+    Nobody,
+}
+
+pub(super) struct Tls {
+    usual: Arc<ClientConfig>,
+    /// ring verifies short RSA keys only with PKCS #1 signatures, which TLS 1.3 does not have.
+    for_short_key: Option<Arc<ClientConfig>>,
+    /// Set only by the pinned certificate itself, so nobody else can force the older protocol.
+    has_short_key: Arc<AtomicBool>,
+}
+
+impl Tls {
+    /// `None` for plain HTTP.
+    pub(super) fn new(trust: &Trust) -> Result<Option<Tls>, rustls::Error> {
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let builder = |versions| {
+            ClientConfig::builder_with_provider(Arc::clone(&provider)).with_protocol_versions(versions)
+        };
+        let has_short_key = Arc::new(AtomicBool::new(false));
+        let only_tls12 = [&rustls::version::TLS12];
+        let (usual, for_short_key) = match trust {
+            Trust::Nobody => return Ok(None),
+            Trust::Authority(certificates) => {
+                let mut roots = RootCertStore::empty();
+                certificates.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
+                (builder(rustls::DEFAULT_VERSIONS)?.with_root_certificates(roots).with_no_client_auth(), None)
+            }
+            Trust::Certificate(hash) => {
+                let algorithms = provider.signature_verification_algorithms;
+                let pinned =
+                    Arc::new(Pinned { hash: *hash, algorithms, has_short_key: Arc::clone(&has_short_key) });
+                let config = |versions| {
+                    builder(versions).map(|it| {
+                        it.dangerous().with_custom_certificate_verifier(pinned.clone()).with_no_client_auth()
+                    })
+                };
+                (config(rustls::DEFAULT_VERSIONS)?, Some(Arc::new(config(&only_tls12)?)))
+            }
+        };
+        Ok(Some(Tls { usual: Arc::new(usual), for_short_key, has_short_key }))
+    }
+
+    /// The configuration for the next handshake. It changes once, if a handshake shows a short key.
+    pub(super) fn config(&self) -> Arc<ClientConfig> {
+        let short = self.for_short_key.as_ref().filter(|_| self.has_short_key.load(Ordering::Relaxed));
+        Arc::clone(short.unwrap_or(&self.usual))
+    }
+}
+
+/// Trusts one certificate, whatever its version, names and dates.
+#[derive(Debug)]
+struct Pinned {
+    hash: [u8; 32],
+    algorithms: WebPkiSupportedAlgorithms,
+    has_short_key: Arc<AtomicBool>,
+}
+
+fn key_of<'a>(certificate: &'a CertificateDer<'_>) -> Result<SubjectPublicKeyInfo<'a>, rustls::Error> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate).map_err(|error| {
+        rustls::Error::General(format!("its certificate is unreadable ({error}); renew it"))
+    })?;
+    Ok(parsed.tbs_certificate.subject_pki)
+}
+
+fn is_short(key: &SubjectPublicKeyInfo<'_>) -> bool {
+    let Ok(PublicKey::RSA(rsa)) = key.parsed() else { return false };
+    rsa.modulus.iter().skip_while(|byte| **byte == 0).count() < RSA_BYTES_MIN
+}
+
+impl ServerCertVerifier for Pinned {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        _others: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let found: [u8; 32] = Sha256::digest(certificate).into();
+        if found == self.hash {
+            self.has_short_key.store(is_short(&key_of(certificate)?), Ordering::Relaxed);
+            return Ok(ServerCertVerified::assertion());
+        }
+        let digits: String = found.iter().map(|byte| format!("{byte:02x}")).collect();
+        Err(rustls::Error::General(format!("its certificate has another fingerprint: {digits}")))
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let key = key_of(certificate)?;
+        let (bits, signature) = (&*key.subject_public_key.data, signed.signature());
+        let is_valid = if is_short(&key) {
+            let key = UnparsedPublicKey::new(&RSA_PKCS1_1024_8192_SHA256_FOR_LEGACY_USE_ONLY, bits);
+            signed.scheme == SignatureScheme::RSA_PKCS1_SHA256 && key.verify(message, signature).is_ok()
+        } else {
+            // In TLS 1.2 a scheme does not name the curve, so it stands for several algorithms.
+            let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+            of_scheme
+                .flat_map(|(_, all)| *all)
+                .any(|it| it.verify_signature(bits, message, signature).is_ok())
+        };
+        is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        let key = key_of(certificate)?.raw.into();
+        rustls::crypto::verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        match self.has_short_key.load(Ordering::Relaxed) {
+            true => vec![SignatureScheme::RSA_PKCS1_SHA256],
+            false => self.algorithms.supported_schemes(),
+        }
+    }
+}
