@@ -39,6 +39,20 @@ groups:
         annotations:
           summary: "{{ $value }} instances would not come back by themselves if their node were lost."
           action: "`hactl coverage` says what each spare misses."
+      - alert: HaNodeUnfenceable
+        expr: max by (node, fault) (ha_node_fence_fault{impact="unfenceable"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} cannot be fenced: {{ $labels.fault }}."
+          action: "`hactl node check {{ $labels.node }}` says how to fix it."
+      - alert: HaFencingAtRisk
+        expr: max by (node, fault) (ha_node_fence_fault{impact="at_risk"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} can still be fenced, but a fence device has a fault: {{ $labels.fault }}."
+          action: "`hactl node check {{ $labels.node }}` says how to fix it."
       - alert: HaCheckFailed
         expr: max by (kind, finding) (ha_checks_failed) > 0
         for: 10m
@@ -60,6 +74,7 @@ groups:
         annotations:
           summary: "{{ $labels.node }} has less hardware than is declared, and is no spare."
           action: "`hactl node show {{ $labels.node }}` says what is missing."
+      # Members export this counter at 0 for every node; increase() would miss a series that begins at 1.
       - alert: HaQuarantinedNodeOn
         expr: max by (node) (increase(ha_quarantine_power_off_total[15m])) > 0
         labels: {severity: warning}

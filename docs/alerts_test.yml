@@ -132,3 +132,25 @@ tests:
             exp_annotations:
               summary: Member 2 is 5000 entries behind the leader.
               action: "Look at its disk and its network; `hactl member list -o wide` says whether the cluster could lose another."
+  # Fence checks. The BMC of n3 only restarts; the leader changes while n1 stays unfenceable.
+  - interval: 15s
+    input_series:
+      - {series: 'ha_node_fence_fault{instance="m1",node="n1",fault="password",impact="unfenceable"}', values: '1+0x9 stale'}
+      - {series: 'ha_node_fence_fault{instance="m2",node="n1",fault="password",impact="unfenceable"}', values: '_x10 1+0x90'}
+      - {series: 'ha_node_fence_fault{instance="m2",node="n2",fault="sessions_full",impact="at_risk"}', values: '_x10 1+0x90'}
+      - {series: 'ha_node_fence_fault{instance="m2",node="n3",fault="unreachable",impact="unfenceable"}', values: '_x16 1+0x12 stale'}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: HaNodeUnfenceable
+        exp_alerts:
+          - exp_labels: {severity: critical, node: n1, fault: password}
+            exp_annotations:
+              summary: "n1 cannot be fenced: password."
+              action: "`hactl node check n1` says how to fix it."
+      - eval_time: 20m
+        alertname: HaFencingAtRisk
+        exp_alerts:
+          - exp_labels: {severity: warning, node: n2, fault: sessions_full}
+            exp_annotations:
+              summary: "n2 can still be fenced, but a fence device has a fault: sessions_full."
+              action: "`hactl node check n2` says how to fix it."

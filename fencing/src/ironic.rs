@@ -5,6 +5,7 @@
 //!
 //! One of these is made for each effect: what Ironic was told in it decides what a reading is worth.
 
+use crate::check::Access;
 use crate::power::{Act, Bmc, DriverError, Look, PowerDriver, Weight};
 use openstack::{CallError, Cloud, FENCED_BY, No, Node, NodeUuid, PowerState, PowerTarget};
 use std::fmt;
@@ -172,6 +173,14 @@ impl PowerDriver for Ironic {
 
     fn look_max(&self) -> Duration {
         self.bmc().map_or(LOOK_MAX, Bmc::look_max)
+    }
+
+    /// Ironic switches, so it has to answer too; the BMC is only read, and its user needs no more than that.
+    async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
+        let Some(bmc) = self.bmc() else { return Ok(Access::default()) };
+        self.read(deadline).await?;
+        let Access { peer, finding, .. } = bmc.access(deadline).await?;
+        Ok(Access { peer, finding: finding.filter(|finding| !finding.blocks), ..Access::default() })
     }
 
     fn act_max(&self) -> Duration {

@@ -6,6 +6,8 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+mod backoff;
+pub mod check;
 pub mod console;
 pub mod contract;
 mod fence;
@@ -14,6 +16,7 @@ pub mod ironic;
 mod power;
 pub mod redfish;
 
+pub use backoff::Urgency;
 pub use console::{Console, NotTyped};
 pub use fence::{carry_out, fence, interrupt, power_on, shut_down};
 pub use power::{Act, Bmc, Driver, DriverError, Look, PowerDriver, Weight};

@@ -4,6 +4,8 @@
 //! people: what the device knows about the node before we change it, which a power-off destroys.
 //! What it never does: deciding from an error; [`crate::fence`] does that.
 
+use crate::backoff::Urgency;
+use crate::check::Access;
 use crate::console::Console;
 use crate::{ipmi, ironic, redfish};
 use std::future::Future;
@@ -110,6 +112,17 @@ pub trait PowerDriver: Send + Sync {
     fn fed(&self, _deadline: Instant) -> impl Future<Output = Result<Option<Millis>, DriverError>> + Send {
         std::future::ready(Ok(None))
     }
+
+    /// After a good look: what else can be found out, without changing anything, about whether a fence would work.
+    ///
+    /// # Errors
+    /// [`DriverError`] if a fence would fail in the same way; at the latest at the deadline.
+    fn access(&self, _deadline: Instant) -> impl Future<Output = Result<Access, DriverError>> + Send {
+        std::future::ready(Ok(Access::default()))
+    }
+
+    /// Lets the next request log in although the last login was refused.
+    fn retry_login(&self, _urgency: Urgency) {}
 
     /// Listens to the node's console from now on, or no more. One process at a time should: most BMCs give it to one session.
     fn listen(&self, _wanted: bool) {}
@@ -280,6 +293,20 @@ impl PowerDriver for Bmc {
         }
     }
 
+    async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
+        match self {
+            Bmc::Ipmi(bmc) => bmc.access(deadline).await,
+            Bmc::Redfish(system) => system.access(deadline).await,
+        }
+    }
+
+    fn retry_login(&self, urgency: Urgency) {
+        match self {
+            Bmc::Ipmi(bmc) => bmc.retry_login(urgency),
+            Bmc::Redfish(system) => system.retry_login(urgency),
+        }
+    }
+
     fn listen(&self, wanted: bool) {
         match self {
             Bmc::Ipmi(bmc) => bmc.listen(wanted),
@@ -352,6 +379,19 @@ impl PowerDriver for Driver {
         match self.bmc() {
             Some(bmc) => bmc.fed(deadline).await,
             None => Ok(None),
+        }
+    }
+
+    async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
+        match self {
+            Driver::Bmc(bmc) => bmc.access(deadline).await,
+            Driver::Ironic(ironic) => ironic.access(deadline).await,
+        }
+    }
+
+    fn retry_login(&self, urgency: Urgency) {
+        if let Some(bmc) = self.bmc() {
+            bmc.retry_login(urgency);
         }
     }
 

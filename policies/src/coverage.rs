@@ -5,6 +5,7 @@
 
 use crate::concession::Concession;
 use crate::doubt::is_mass_silence;
+use crate::fence_readiness::{FenceReadiness, start_blocker, unfenceable};
 use crate::ladder::Rung;
 use crate::memory::{LastPower, Presence};
 use crate::placement::{
@@ -32,6 +33,9 @@ pub struct Coverage {
     /// What failovers would need of providers and is not fine, or of which nobody can tell.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<Checked>,
+    /// The nodes whose fence check found something, except those in maintenance.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub fences: BTreeMap<NodeId, FenceReadiness>,
 }
 
 /// What would happen to one instance.
@@ -116,7 +120,8 @@ impl Coverage {
         let policies = state.policies.iter();
         let ladders = policies.map(|(name, record)| (name.clone(), record.policy.spares.ladder())).collect();
         let (ladders, troubles, candidates) = (&ladders, &troubles, candidates.as_slice());
-        Survey { state, now: view.at, ladders, candidates, troubles, classes: vec![] }.take()
+        Survey { state, now: view.at, ladders, candidates, troubles, classes: vec![] }
+            .take(view.fence_faults(state))
     }
 
     /// Instances that would not come back by themselves.
@@ -142,7 +147,8 @@ impl Troubles {
             let node = view.nodes.get(node);
             let power = node.and_then(|node| node.power);
             let power = power.map_or(LastPower::NeverAsked, |(power, _)| LastPower::of(power));
-            Presence { power, waits_hot: node.is_some_and(NodeView::waits_hot) }
+            let fence_fault = node.and_then(|node| start_blocker(&node.fence.as_ref()?.levels));
+            Presence { power, fence_fault, waits_hot: node.is_some_and(NodeView::waits_hot) }
         };
         candidates(state, presence, &|check| self.about(check), view.at)
     }
@@ -182,9 +188,9 @@ struct Census<'a> {
 }
 
 impl<'a> Survey<'a> {
-    fn take(mut self) -> Coverage {
+    fn take(mut self, fences: BTreeMap<NodeId, FenceReadiness>) -> Coverage {
         let troubles = self.troubles.0.values().cloned().collect();
-        let mut coverage = Coverage { troubles, ..Coverage::default() };
+        let mut coverage = Coverage { troubles, fences, ..Coverage::default() };
         let mut domains: BTreeMap<Domain, Vec<(&'a InstanceRecord, &'a NodeRecord)>> = BTreeMap::new();
         for record in self.state.instances.values() {
             let name = &record.instance.name;
@@ -196,8 +202,17 @@ impl<'a> Survey<'a> {
             for (kind, domain) in &from.node.domains {
                 domains.entry((kind, domain)).or_default().push((record, from));
             }
+            let trouble = |check: &Check| self.troubles.about(check);
             let obstacle = obstacle(self.state, record, from)
-                .or_else(|| lacks(&record.instance, &from.node, &|check| self.troubles.about(check)));
+                .or_else(|| {
+                    unfenceable(
+                        self.state,
+                        &record.node,
+                        &coverage.fences.get(&record.node)?.levels,
+                        &trouble,
+                    )
+                })
+                .or_else(|| lacks(&record.instance, &from.node, &trouble));
             let cover = obstacle.map_or_else(|| self.cover(record, from), Cover::Uncovered);
             coverage.instances.insert(name.clone(), cover);
         }

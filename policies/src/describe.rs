@@ -65,6 +65,7 @@ impl ClusterState {
             let old = self.providers.insert(provider.name.clone(), provider.clone());
             tell(format!("provider/{}", provider.name), old.is_none());
         }
+        let changed_bmcs = self.with_changed_bmcs(&documents.nodes);
         for node in &documents.nodes {
             let new = self.describe_node(node)?;
             tell(format!("node/{}", node.name), new);
@@ -74,6 +75,9 @@ impl ClusterState {
             tell(format!("instance/{}", instance.name), new);
         }
         self.check_claims()?;
+        if self.level >= vocabulary::Level::PROOFS {
+            self.check_bmcs(&changed_bmcs)?;
+        }
         self.select_policies()?;
         let counts = [self.nodes.len(), self.instances.len(), self.providers.len(), self.policies.len()];
         match counts.into_iter().max() {

@@ -5,6 +5,7 @@ mod learn;
 
 use crate::command::{Command, Object, Proposal, Step};
 use crate::doubt::{MassSilence, Tally};
+use crate::fence_readiness::{FenceChecks, FenceReadiness};
 use crate::judge::{is_settled, judge, without_probe_after};
 use crate::memory::Memory;
 use crate::plan::{Phase, Verdict};
@@ -18,7 +19,9 @@ use crate::watch::{Change, Limits};
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
-use vocabulary::{Capabilities, Check, Effect, Finding, Level, Outcome, Power, Report, Seen, Stamp};
+use vocabulary::{
+    Capabilities, Check, DeviceCheck, Effect, Finding, Level, Outcome, Power, Report, Seen, Stamp,
+};
 
 /// How often each member reports, even if nothing changed: a third of the age at which a report counts no longer.
 pub const REPORT_EVERY: Millis = Millis(1000);
@@ -67,6 +70,10 @@ pub enum Input {
         /// What was found.
         finding: Finding,
     },
+    /// An operator wants a node's fence devices checked.
+    FenceCheckOrdered { node: NodeId },
+    /// A node's fence devices were checked, one result for each level.
+    FenceChecked { node: NodeId, levels: Vec<DeviceCheck> },
     /// A node's agent told what hardware it found.
     Found { node: NodeId, found: Box<Capabilities> },
     /// Another member's report.
@@ -110,6 +117,8 @@ pub enum Output {
     ReadPower { node: NodeId },
     /// Ask a provider for what a failover will need. Changes nothing, and nothing waits for it.
     Check(Check),
+    /// Try the node's fence devices without switching anything.
+    CheckFence { node: NodeId, by_operator: bool },
     /// Send this report to all other members.
     Broadcast(Report),
     /// Watch this node, with these limits. Replaces earlier ones.
@@ -250,6 +259,8 @@ impl Engine {
                 }
             }
             Input::Checked { check, finding } => self.memory.checks.answered(&check, finding, now),
+            Input::FenceCheckOrdered { node } => self.memory.fences.order(&node),
+            Input::FenceChecked { node, levels } => self.memory.fences.answered(&node, levels, now),
             Input::Found { node, found } => {
                 let known = self.state.nodes.get(&node).map(|record| record.found.as_ref());
                 if known == Some(Some(&found)) {
@@ -362,6 +373,8 @@ impl Engine {
         }
         self.poll_power(now, outputs);
         outputs.extend(self.memory.checks.due(now).into_iter().map(Output::Check));
+        let fences = self.memory.fences.due(&self.state, now).into_iter();
+        outputs.extend(fences.map(|(node, by_operator)| Output::CheckFence { node, by_operator }));
         let mut waiting = BTreeMap::new();
         let judged = self.judge_all(leader, now, &mut waiting);
         let rejudged = judged.iter().filter_map(Command::judges).cloned().collect();
@@ -388,6 +401,10 @@ impl Engine {
         }
         for (subject, why) in self.memory.checks.reasons(&self.state, now) {
             waiting.entry(subject.clone()).or_default().push(why.clone());
+        }
+        let trouble = |check: &Check| self.memory.checks.trouble(check, now);
+        for (subject, why) in self.memory.fences.reasons(&self.state, &trouble) {
+            waiting.entry(subject).or_default().push(why);
         }
         for (subject, reasons) in planned {
             waiting.entry(subject).or_insert_with(Vec::new).extend(reasons);
@@ -491,6 +508,10 @@ impl Engine {
         self.memory.powers.get(node).map(|last| (last.power, last.asked))
     }
 
+    pub(crate) fn fence_readiness(&self, node: &NodeId, now: Mono) -> Option<FenceReadiness> {
+        self.memory.fences.readiness(node, now)
+    }
+
     pub(crate) fn checks(&self, now: Mono) -> Vec<Checked> {
         self.memory.checks.all(now)
     }
@@ -499,6 +520,7 @@ impl Engine {
     fn lead_no_more(&mut self) {
         self.leads = None;
         self.memory.checks = Checks::default();
+        self.memory.fences = FenceChecks::default();
     }
 
     /// For a copy that is only asked what it would do.

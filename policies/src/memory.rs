@@ -2,13 +2,14 @@
 //! All of it can be lost: a new leader begins with nothing and is only slower (R5), never less safe.
 
 use crate::command::Step;
+use crate::fence_readiness::{FenceChecks, start_blocker};
 use crate::plan::{Intent, Phase, Verdict};
 use crate::policy::{Detection, Policy};
 use crate::readiness::Checks;
 use crate::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
-use vocabulary::{Action, Capabilities, Level, Outcome, Power, Report, Sight, Stamp};
+use vocabulary::{Action, Capabilities, FenceFault, Level, Outcome, Power, Report, Sight, Stamp};
 
 /// A report that is older than this is no opinion. Members report once a second and at each change.
 pub const REPORT_AGE_MAX: Millis = Millis(3000);
@@ -56,6 +57,8 @@ pub(crate) struct Presence {
     pub(crate) power: LastPower,
     /// Some member hears it wait as a hot spare. One is enough: if it is wrong, the spare is started cold.
     pub(crate) waits_hot: bool,
+    /// Why its fence device could not start it.
+    pub(crate) fence_fault: Option<FenceFault>,
 }
 
 impl LastPower {
@@ -99,6 +102,8 @@ pub(crate) struct Memory {
     pub(crate) discovered: BTreeMap<NodeId, Mono>,
     /// What providers say beforehand of what a failover will need. Lost with the leadership.
     pub(crate) checks: Checks,
+    /// The same for fence devices.
+    pub(crate) fences: FenceChecks,
     /// The last moment at which a hold kept this leader from acting.
     pub(crate) held: Option<Mono>,
     /// When this member took over; older intents may be in flight until then and longer.
@@ -169,6 +174,10 @@ impl Memory {
 
     /// Takes a BMC's answer, unless one that was asked for later has overtaken it.
     pub(crate) fn take_power(&mut self, node: NodeId, power: Option<Power>, took: Millis, now: Mono) {
+        // The BMC has gone or come back: find out why.
+        if self.powers.get(&node).is_some_and(|known| known.power.is_some() != power.is_some()) {
+            self.fences.schedule(&node, now);
+        }
         let asked = Mono(now.0.saturating_sub(took.0));
         if self.powers.get(&node).is_none_or(|known| known.asked <= asked) {
             self.powers.insert(node, PowerReading { power, asked, came: now });
@@ -204,7 +213,7 @@ impl Memory {
         let power = self.powers.get(node).map_or(LastPower::NeverAsked, |last| LastPower::of(last.power));
         let fresh = self.reports.values().filter(|(_, at)| now.since(*at) <= REPORT_AGE_MAX);
         let waits_hot = fresh.filter_map(|(report, _)| report.sights.get(node)).any(Sight::waits_hot);
-        Presence { power, waits_hot }
+        Presence { power, waits_hot, fence_fault: start_blocker(self.fences.levels(node)) }
     }
 
     /// True once no copy of this intent's effect can still take effect: it has ended, or its leader has lost the

@@ -137,6 +137,9 @@ fn strikes(_: &Instance, spares: &Spares, spare: &Candidate) -> Option<String> {
 }
 
 fn fenceable(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
+    if let Some(fault) = spare.presence.fence_fault {
+        return Some(format!("failed its fence check: {fault}"));
+    }
     let fencing = &spare.record.node.fencing;
     fencing.is_empty().then(|| "no fencing device: it could be neither started nor fenced".to_owned())
 }
@@ -144,7 +147,7 @@ fn fenceable(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
 /// Power on does nothing to a running node: it would keep what runs on it, with the instance's volumes attached. A hot
 /// spare is told to go on into the instance, and a cloud deploys it on one that is on.
 fn is_off(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
-    let Presence { power, waits_hot } = spare.presence;
+    let Presence { power, waits_hot, .. } = spare.presence;
     (power == LastPower::Read(Power::On) && !waits_hot && !deploys(instance, spare))
         .then(|| "its power is on: it would not boot the instance".to_owned())
 }
@@ -375,7 +378,8 @@ pub(crate) fn preference<'a>(wish: &Wish, spare: &Candidate<'a>) -> Preference<'
 }
 
 #[cfg(test)]
-pub(crate) const UNSEEN: Presence = Presence { power: LastPower::NeverAsked, waits_hot: false };
+pub(crate) const UNSEEN: Presence =
+    Presence { fence_fault: None, power: LastPower::NeverAsked, waits_hot: false };
 
 #[cfg(test)]
 mod tests {

@@ -26,17 +26,22 @@ const CHECKS_IN_FLIGHT_MAX: usize = 4;
 /// again. Higher: people read older news.
 const REASONS_EVERY: Millis = Millis(1000);
 /// Spares and instances that are named in the reasons; the coverage names all. Bounds the work for each input.
-const REASONS_MAX: usize = 100;
+pub(crate) const REASONS_MAX: usize = 100;
 /// Longest text of a provider that is kept, in characters.
 const WORDS_MAX: usize = 300;
 
 /// The pause of this object alone, so that not all are asked at once.
 fn pause(check: &Check) -> Millis {
+    spread(&check.to_string(), CHECK_EVERY)
+}
+
+/// Between a half and one and a half times `mean`; always the same for one name.
+pub(crate) fn spread(name: &str, mean: Millis) -> Millis {
     // FNV-1a with a last stir, for names that differ in one letter: any hash will do that is the same everywhere.
     let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let hash: u64 = check.to_string().bytes().fold(0xcbf2_9ce4_8422_2325, mix);
+    let hash: u64 = name.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
     let hash = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-    Millis(CHECK_EVERY.0 / 2 + hash % CHECK_EVERY.0)
+    Millis(mean.0 / 2 + hash % mean.0)
 }
 
 /// The finding with its text cut to what is kept.

@@ -1,7 +1,9 @@
 //! What a member believes and why it waits, as values for `hactl`, the metrics and the console. Read only.
 
 use crate::engine::Engine;
+use crate::fence_readiness::FenceReadiness;
 use crate::readiness::Checked;
+use crate::state::ClusterState;
 use crate::waiting::{Subject, Waiting};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,6 +33,15 @@ pub struct View {
 }
 
 impl View {
+    /// The nodes outside maintenance whose fence check found something.
+    pub(crate) fn fence_faults(&self, state: &ClusterState) -> BTreeMap<NodeId, FenceReadiness> {
+        let faulty = self.nodes.iter().filter_map(|(name, node)| {
+            let fence = node.fence.as_ref().filter(|fence| fence.findings().next().is_some())?;
+            state.nodes.get(name)?.maintenance.is_none().then(|| (name.clone(), fence.clone()))
+        });
+        faulty.collect()
+    }
+
     /// What is not fine.
     pub fn troubles(&self) -> impl Iterator<Item = &Checked> {
         self.checks.iter().filter(|checked| checked.finding != Finding::Fine)
@@ -56,6 +67,9 @@ pub struct NodeView {
     pub probe_faults: BTreeMap<MemberId, ProbeFault>,
     /// What its BMC said last, and how long ago; `None` inside: it did not answer.
     pub power: Option<(Option<Power>, Millis)>,
+    /// Whether it could be fenced; known to the leader only.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fence: Option<FenceReadiness>,
     /// Why it is not judged, moved, fenced or released.
     pub waiting: Vec<Waiting>,
 }
@@ -89,7 +103,8 @@ impl Engine {
         };
         for node in self.state().nodes.keys() {
             let power = self.power_reading(node).map(|(power, at)| (power, now.mono.since(at)));
-            view.nodes.insert(node.clone(), NodeView { power, ..NodeView::default() });
+            let fence = self.fence_readiness(node, now.mono);
+            view.nodes.insert(node.clone(), NodeView { power, fence, ..NodeView::default() });
         }
         for (report, at) in self.reports() {
             let report_age = now.mono.since(at);

@@ -6,7 +6,7 @@ use crate::window::{Hour, minute};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use vocabulary::words::*;
-use vocabulary::{CANNOT_TELL_MAX, Check, Finding, ProbeFault};
+use vocabulary::{CANNOT_TELL_MAX, Check, FenceFault, Finding, ProbeFault};
 
 /// What a reason is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,6 +128,8 @@ pub enum Waiting {
         /// Each object and what its provider says.
         lacks: Vec<(Check, Finding)>,
     },
+    /// No fence device of the node passed its check. Said beforehand and never logged: a fence is tried regardless.
+    Unfenceable { node: NodeId, fault: FenceFault },
     /// Volumes and ports of the old node are not all cut off.
     IsolationMissing { missing: Vec<String> },
     /// The old node is isolated, but not proven to be off.
@@ -310,6 +312,9 @@ impl fmt::Display for Waiting {
                         write!(f, "; {check}: for more than {CANNOT_TELL_MAX} nobody can tell: {words}")
                     }
                 })
+            }
+            Waiting::Unfenceable { node, fault } => {
+                write!(f, "{node} cannot be fenced: {fault}; run `hactl node check {node}`")
             }
             Waiting::IsolationMissing { missing } => write!(f, "not yet isolated: {}", missing.join(", ")),
             Waiting::IsolationUnproven { steps } => {

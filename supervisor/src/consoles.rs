@@ -36,7 +36,7 @@ impl<P: PowerDriver> Consoles<P> {
         let before = std::mem::replace(&mut self.0, wanted);
         for (node, device) in before {
             // Described anew, a node has another device.
-            if self.0.get(&node).is_none_or(|kept| !Arc::ptr_eq(kept, &device)) {
+            if self.0.get(&node).is_none_or(|kept| !is_same(kept, &device)) {
                 device.listen(false);
             }
         }
@@ -49,6 +49,11 @@ impl<P: PowerDriver> Consoles<P> {
     }
 }
 
+/// The handle of a device is new each time; its console is not. Listening anew would log in at the BMC every second.
+fn is_same<P: PowerDriver>(a: &Arc<P>, b: &Arc<P>) -> bool {
+    Arc::ptr_eq(a, b) || a.console().zip(b.console()).is_some_and(|(a, b)| Arc::ptr_eq(&a, &b))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -58,7 +63,7 @@ mod tests {
     use tokio::time::Instant;
 
     #[derive(Default)]
-    struct Ear(AtomicBool);
+    struct Ear(AtomicBool, Arc<Console>);
 
     impl PowerDriver for Ear {
         async fn look(&self, _: Instant) -> Result<Look, DriverError> {
@@ -67,6 +72,10 @@ mod tests {
 
         async fn act(&self, _: Act, _: &dyn Permit, _: Instant) -> Result<(), DriverError> {
             Err(DriverError::Refused("only an ear".to_owned()))
+        }
+
+        fn console(&self) -> Option<Arc<Console>> {
+            Some(Arc::clone(&self.1))
         }
 
         fn listen(&self, wanted: bool) {
@@ -93,6 +102,9 @@ mod tests {
         assert!(!listens(&one), "a member that does not lead");
         consoles.tend(&state, true, |_| Ok(Arc::clone(&one)));
         assert!(listens(&one));
+        consoles.tend(&state, true, |_| Ok(Arc::new(Ear(AtomicBool::new(false), Arc::clone(&one.1)))));
+        assert!(listens(&one), "a new handle of the same BMC");
+        consoles.tend(&state, true, |_| Ok(Arc::clone(&one)));
         consoles.tend(&state, true, |_| Ok(Arc::clone(&other)));
         assert!(!listens(&one) && listens(&other), "described anew");
         consoles.tend(&state, false, |_| Ok(Arc::clone(&other)));

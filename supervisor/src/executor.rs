@@ -6,11 +6,11 @@
 
 use crate::clock;
 use crate::outside::Outside;
-use fencing::{Act, Look, PowerDriver};
+use fencing::{Act, Look, PowerDriver, Urgency};
 use futures::future::join_all;
 use policies::{
-    Action, Check, ClusterState, Effect, Finding, Identity, LeaderEpoch, LogIndex, Millis, Node, Outcome,
-    Permit, Power, ProviderId, Refusal, Seen,
+    Action, Check, ClusterState, DeviceCheck, Effect, Finding, Identity, LeaderEpoch, LogIndex, Millis, Node,
+    Outcome, Permit, Power, ProviderId, Refusal, Seen,
 };
 use provisioning::Provider as _;
 use provisioning::inventory::Census;
@@ -29,6 +29,10 @@ const SEND_MAX: Millis = Millis(50);
 /// Time for one question to a provider, beforehand. Longer: one that hangs is told of late, and holds up the questions
 /// behind it. Shorter: a storage controller that thinks for seconds seems to be away.
 const CHECK_MAX: Duration = Duration::from_secs(5);
+
+/// Time for the check of a fence device. Shorter: a slow Redfish service does not get to its accounts. Longer: a device that
+/// stops answering halfway holds up other nodes' checks.
+const FENCE_CHECK_MAX: Duration = Duration::from_secs(60);
 
 /// Leave to send one effect, as long as this member surely leads, and under the same leadership that wanted the effect: a
 /// task that was held up while another member led must not send when this member leads again. The store knows better than
@@ -114,6 +118,7 @@ impl<O: Outside> Executor<O> {
         match job.tool {
             Err(refusal) => Outcome::Refused(refusal),
             Ok(Tool::Power { driver, identity, act }) => {
+                driver.retry_login(Urgency::Command);
                 fencing::carry_out(&*driver, act, &identity, lease, deadline).await
             }
             Ok(Tool::Diagnosis { driver }) => match driver.diagnose(deadline).await {
@@ -156,6 +161,31 @@ impl<O: Outside> Executor<O> {
             let driver = driver?;
             Ok(driver.look(deadline.min(Instant::now() + driver.look_max())).await?)
         }))
+    }
+
+    /// Checks each fencing level of the node. Needs no lease, for it changes nothing.
+    pub fn check_fence(
+        &self,
+        state: &ClusterState,
+        node: &Node,
+        by_operator: bool,
+    ) -> impl Future<Output = Vec<DeviceCheck>> + Send + use<O> {
+        let deadline = Instant::now() + FENCE_CHECK_MAX;
+        let mut checks = vec![];
+        for (level, device) in node.fencing.iter().enumerate() {
+            let (driver, device, identity) =
+                (self.outside.power(state, node, level), device.place(), node.identity.clone());
+            if let (Ok(driver), true) = (&driver, by_operator) {
+                driver.retry_login(Urgency::Operator);
+            }
+            checks.push(async move {
+                match driver {
+                    Ok(driver) => fencing::check::check(&*driver, device, &identity, deadline).await,
+                    Err(refusal) => fencing::check::refused(device, &refusal),
+                }
+            });
+        }
+        join_all(checks)
     }
 
     /// Asks a provider for an object that a failover will need. Needs no lease, for it changes nothing.

@@ -145,6 +145,8 @@ impl Recorder {
             | Input::Report(_)
             | Input::Found { .. }
             | Input::Checked { .. }
+            | Input::FenceCheckOrdered { .. }
+            | Input::FenceChecked { .. }
             | Input::Ended { .. }
             | Input::Answered { .. } => {}
         }

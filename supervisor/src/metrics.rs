@@ -7,6 +7,8 @@
 //! state when somebody asks, so they cannot go stale.
 
 mod detection;
+mod readiness;
+mod zero;
 
 use policies::{
     Action, ClusterState, Command, Coverage, MemberId, Millis, NodeState, Outcome, PlanId, Proposal,
@@ -172,7 +174,8 @@ impl Metrics {
                 &FAST,
             )?,
             registry: r,
-        })
+        }
+        .zeroed())
     }
 
     pub fn effect(&self, action: &Action, outcome: &Outcome, took: Millis) {
@@ -252,7 +255,7 @@ impl Metrics {
         }
     }
 
-    /// This member proposed an entry; `result` is `applied`, `rejected` or `failed`.
+    /// This member proposed an entry; `result` is `applied`, `rejected` or `lost`.
     pub fn proposed(&self, result: &str, took: Duration) {
         self.commit_seconds.with_label_values(&[result]).observe(took.as_secs_f64());
     }
@@ -298,7 +301,9 @@ impl Metrics {
         describe_nodes(&gauges, scene.state)?;
         if let Some(coverage) = scene.coverage {
             describe_coverage(&gauges, coverage)?;
+            readiness::describe_fences(&gauges, coverage)?;
         }
+        self.zero_nodes(scene.state);
         let mut families = self.registry.gather();
         families.extend(gauges.gather());
         let written = TextEncoder::new().encode_to_string(&families);
@@ -437,7 +442,7 @@ mod tests {
     use super::*;
     use policies::*;
 
-    fn text(metrics: &Metrics, state: &ClusterState) -> String {
+    pub(super) fn text(metrics: &Metrics, state: &ClusterState) -> String {
         let replicated = [(MemberId(2), LogIndex(7))].into();
         let progress = Progress { last: Some(LogIndex(9)), replicated, ..Progress::default() };
         let leader = Some(MemberId(1));
@@ -445,7 +450,10 @@ mod tests {
             "rack/r1".to_owned(),
             Loss { spares: [("web".parse().unwrap(), None)].into(), ..Loss::default() },
         )];
-        let coverage = &Coverage { losses: losses.into(), ..Coverage::default() };
+        let findings = vec![FenceFinding::blocking(FenceFault::Password, "no")];
+        let levels = [DeviceCheck { findings, ..DeviceCheck::default() }].into();
+        let fences = [("n1".parse().unwrap(), FenceReadiness { levels, ..FenceReadiness::default() })].into();
+        let coverage = &Coverage { losses: losses.into(), fences, ..Coverage::default() };
         let (me, progress) = (MemberId(1), &progress);
         metrics.text(Scene { state, me, leader, progress, coverage: Some(coverage) }).unwrap()
     }
@@ -456,6 +464,8 @@ mod tests {
         let text = text(&metrics, &ClusterState::default());
         for line in [
             "ha_armed 0",
+            "ha_nodes_unfenceable 1",
+            "ha_node_fence_fault{fault=\"password\",impact=\"unfenceable\",node=\"n1\"} 1",
             "ha_raft_behind_entries{member=\"2\"} 2",
             "ha_raft_is_leader 1",
             "ha_nodes{state=\"spare\"} 0",
@@ -510,7 +520,7 @@ mod tests {
     }
 
     /// Every family once, so that each shows its labels.
-    fn everything() -> String {
+    pub(super) fn everything() -> String {
         let metrics = Metrics::new("demo", MemberId(1)).unwrap();
         let mut state = ClusterState::default();
         let node: Node = toml::from_str("name = \"n1\"\ncapabilities = { cpus = 64 }").unwrap();

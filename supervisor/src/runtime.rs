@@ -93,6 +93,8 @@ pub enum Question {
     Brain(oneshot::Sender<Engine>),
     /// The power of a node, looked at now at each of its fencing levels; nothing comes if there is no such node.
     Power(NodeId, Instant, oneshot::Sender<Vec<Result<Look, Refusal>>>),
+    /// Check a node's fence devices; answered once the view shows the check as pending.
+    CheckFence(NodeId, oneshot::Sender<()>),
     /// What a cloud has, asked now and until then; or why it could not be read.
     Census(ProviderId, Instant, oneshot::Sender<Result<Census, String>>),
     /// What the console of a node says; nothing comes if it is not listened to here.
@@ -349,6 +351,11 @@ impl<O: Outside> Loop<O> {
     fn answer(&mut self, question: Question) {
         match question {
             Question::Brain(answer) => drop(answer.send(self.engine.clone())),
+            Question::CheckFence(node, answer) => {
+                self.feed(Input::FenceCheckOrdered { node });
+                self.view.send_replace(Arc::new(self.engine.view(clock::now())));
+                answer.send(()).ok();
+            }
             Question::Console(node, answer) => {
                 if let Some(console) = self.consoles.of(&node) {
                     drop(answer.send(console));
@@ -423,6 +430,7 @@ impl<O: Outside> Loop<O> {
                 });
             }
             Output::ReadPower { node } => self.read_power(node),
+            Output::CheckFence { node, by_operator } => self.check_fence(node, by_operator),
             Output::Check(check) => {
                 let asked = self.executor.checker(self.engine.state(), check);
                 self.work(async move {
@@ -474,6 +482,12 @@ impl<O: Outside> Loop<O> {
         });
     }
 
+    fn check_fence(&mut self, node: NodeId, by_operator: bool) {
+        let Some(record) = self.engine.state().nodes.get(&node) else { return };
+        let checks = self.executor.check_fence(self.engine.state(), &record.node, by_operator);
+        self.work(async move { Some(Finding::Input(Input::FenceChecked { node, levels: checks.await })) });
+    }
+
     fn read_power(&mut self, node: NodeId) {
         let Some(record) = self.engine.state().nodes.get(&node) else { return };
         match self.executor.power_reader(self.engine.state(), &record.node) {
@@ -483,7 +497,13 @@ impl<O: Outside> Loop<O> {
                 Some(Finding::Input(Input::PowerRead { node, power, took: clock::mono().since(asked) }))
             }),
             Ok(_) => {}
-            Err(refusal) => tracing::warn!(%node, %refusal, "read power"),
+            // The fence check reports why. The last reading must not stand.
+            Err(refusal) => {
+                tracing::debug!(%node, %refusal, "read power");
+                self.work(async {
+                    Some(Finding::Input(Input::PowerRead { node, power: None, took: Millis(0) }))
+                });
+            }
         }
     }
 

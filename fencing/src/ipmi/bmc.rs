@@ -5,6 +5,7 @@
 //! What it never does: changing the configured cipher suite, showing the password, sending a command that changes
 //! something without asking the permit right before the write.
 
+mod access;
 mod boot;
 mod idle;
 mod learn;
@@ -22,6 +23,8 @@ use super::open::{self, Login};
 use super::port::{Port, lock};
 use super::session::Answer;
 use super::sol::ActivateSol;
+use crate::backoff::{Backoff, Urgency};
+use crate::check::Access;
 use crate::console::Console;
 use crate::fence::millis;
 use crate::power::{Act, DriverError, Look, PowerDriver, Weight};
@@ -152,6 +155,7 @@ pub struct Bmc(Arc<Shared>);
 /// What the clones of one [`Bmc`] share.
 pub(super) struct Shared {
     settings: Settings,
+    backoff: Backoff,
     port: Arc<Port>,
     /// Whoever holds it may send. Fair: first come, first served.
     session: Queue<Option<Live>>,
@@ -174,7 +178,8 @@ impl Bmc {
     pub fn new(settings: Settings, port: &Arc<Port>) -> Bmc {
         let (session, sensors) = (Queue::new(None), Mutex::new(None));
         let (console, listening, ours) = (Arc::default(), Mutex::default(), Arc::clone(port));
-        let shared = Arc::new(Shared { settings, port: ours, session, sensors, console, listening });
+        let backoff = Backoff::default();
+        let shared = Arc::new(Shared { settings, backoff, port: ours, session, sensors, console, listening });
         port.keep(Arc::downgrade(&shared));
         Bmc(shared)
     }
@@ -356,6 +361,14 @@ impl PowerDriver for Bmc {
         Ok(self.ask(GetWatchdog, deadline).await?.fed())
     }
 
+    async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
+        Ok(self.0.access(deadline).await)
+    }
+
+    fn retry_login(&self, urgency: Urgency) {
+        self.0.backoff.lift(urgency);
+    }
+
     fn listen(&self, wanted: bool) {
         let mut listening = lock(&self.0.listening);
         match (wanted, listening.is_empty()) {
@@ -505,7 +518,7 @@ impl Shared {
         let until = deadline.min(Instant::now() + open::STEP_WAIT_MAX * attempt.saturating_add(1));
         let to = timeout_at(until, self.resolve(attempt)).await.map_err(|_| Failed::Silent)??;
         let line = self.port.line(to).map_err(|source| self.no_way("open a socket for", source))?;
-        let live = open::open(line, &self.settings.login, attempt, deadline).await?;
+        let live = self.log_in(line, attempt, deadline).await?;
         // It has just answered; if it is silent now, then it is more likely slow than forgetful.
         let until = deadline.min(Instant::now() + patience(&live).max(open::STEP_WAIT_MAX));
         Ok((slot.insert(live), until))
@@ -521,7 +534,7 @@ impl Shared {
         let to = to.map_err(listen::told)?;
         let line = self.port.line(to).map_err(|error| format!("open a socket: {error}"))?;
         // Nobody waits for it, so it gets the patience of a second attempt.
-        let mut live = open::open(line, &self.settings.login, 1, deadline).await.map_err(listen::told)?;
+        let mut live = self.log_in(line, 1, deadline).await.map_err(listen::told)?;
         let message: Message = ActivateSol.into();
         let mut request = LanMessage::request(message.netfn_raw(), message.cmd(), 0, message.data().to_vec());
         let answer = live.exchange(&mut request, None, true, &mut 0, deadline).await.map_err(listen::told)?;

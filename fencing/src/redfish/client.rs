@@ -23,7 +23,7 @@ use zeroize::Zeroizing;
 #[derive(Clone)]
 pub struct Settings {
     base: Url,
-    user: String,
+    pub(super) user: String,
     password: Zeroizing<String>,
     trust: Trust,
     /// The system, by the last part of its path; absent: the only one.

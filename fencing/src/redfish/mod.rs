@@ -7,6 +7,7 @@
 //! * [`client`]: requests, and what an answer means for a command; over `connection` and `tls`.
 //! * [`model`]: what is read of the BMC's documents; bounded, and pure.
 
+mod access;
 mod boot;
 pub mod client;
 mod connection;
@@ -15,6 +16,8 @@ mod tls;
 
 pub use client::{BadSettings, Settings};
 
+use crate::backoff::{Backoff, Urgency};
+use crate::check::Access;
 use crate::ipmi::lock;
 use crate::power::{Act, DriverError, Look, PowerDriver, Weight};
 use client::Client;
@@ -41,6 +44,7 @@ pub struct Redfish(Arc<Shared>);
 
 struct Shared {
     client: Client,
+    backoff: Backoff,
     settings: Settings,
     /// Never locked across a request, so a fence does not wait for a poll.
     found: Mutex<Found>,
@@ -69,14 +73,21 @@ impl Redfish {
     /// [`BadSettings`] naming the field.
     pub fn new(settings: Settings) -> Result<Redfish, BadSettings> {
         let client = Client::new(&settings)?;
-        Ok(Redfish(Arc::new(Shared { client, settings, found: Mutex::new(Found::Nothing) })))
+        Ok(Redfish(Arc::new(Shared {
+            client,
+            backoff: Backoff::default(),
+            settings,
+            found: Mutex::new(Found::Nothing),
+        })))
     }
 
     /// The system as it is now, in an exchange that begins now, and where it is.
     async fn system(&self, deadline: Instant) -> Result<(String, Arc<System>), DriverError> {
         let mut found = lock(&self.0.found).clone();
         loop {
+            self.0.backoff.admit()?;
             found = self.step(found, deadline).await.inspect_err(|error| {
+                self.0.backoff.record(Some(error));
                 // New firmware may have put it elsewhere. A time-out says nothing about that.
                 if let DriverError::Refused(_) | DriverError::Unclear(_) = error {
                     *lock(&self.0.found) = Found::Nothing;
@@ -84,6 +95,7 @@ impl Redfish {
             })?;
             *lock(&self.0.found) = found.clone();
             if let Found::System(path, system) = found {
+                self.0.backoff.record(None);
                 return Ok((path, system));
             }
         }
@@ -169,6 +181,14 @@ impl PowerDriver for Redfish {
         }
         let body = json!({ "ResetType": reset.word() });
         self.0.client.change(client::Verb::Post, reset.word(), &target, &body, permit, deadline).await
+    }
+
+    async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
+        self.read_access(deadline).await
+    }
+
+    fn retry_login(&self, urgency: Urgency) {
+        self.0.backoff.lift(urgency);
     }
 
     async fn diagnose(&self, deadline: Instant) -> Result<Vec<String>, DriverError> {

@@ -11,6 +11,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod check;
 mod codec;
 mod commands;
 mod contract;

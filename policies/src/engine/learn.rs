@@ -58,6 +58,7 @@ impl Engine {
                 self.power_due.clear();
                 self.memory.checks = Checks::default();
                 self.memory.checks.describe(&self.state, now);
+                self.memory.fences.describe(&self.state, now);
             }
             Command::TookOver { .. } => self.lead_no_more(),
             Command::Lead { step, .. } => self.remember(now, index, step, outputs),
@@ -203,6 +204,7 @@ impl Engine {
         }
         self.watched = wanted;
         if self.leads.is_some() {
+            self.memory.fences.describe(&self.state, now);
             self.memory.checks.describe(&self.state, now);
         }
     }

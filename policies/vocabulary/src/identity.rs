@@ -36,7 +36,7 @@ impl Identity {
     pub fn admits(&self, found: &Identity) -> Result<(), Refusal> {
         let Some(expected) = &self.guid else { return Ok(()) };
         match &found.guid {
-            Some(guid) if orders(guid).contains(&expected.to_ascii_lowercase()) => Ok(()),
+            Some(guid) if guid_orders(guid).contains(&expected.to_ascii_lowercase()) => Ok(()),
             other => Err(Refusal::WrongIdentity {
                 expected: expected.clone(),
                 found: other.clone().unwrap_or_else(|| "none".to_owned()),
@@ -46,7 +46,7 @@ impl Identity {
 }
 
 /// A GUID in each order, in small letters.
-fn orders(guid: &str) -> [String; 3] {
+pub fn guid_orders(guid: &str) -> [String; 3] {
     let digits: Vec<char> = guid.to_ascii_lowercase().chars().collect();
     let bytes: Vec<String> = digits.chunks(2).map(|pair| pair.iter().collect()).collect();
     let reversed: Vec<String> = bytes.iter().rev().cloned().collect();

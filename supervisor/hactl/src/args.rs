@@ -273,6 +273,12 @@ pub(crate) enum NodeVerb {
         #[command(flatten)]
         watch: Watch,
     },
+    /// Try its fence devices without switching anything, and say how to fix each finding. Exits with 1 if there is one.
+    #[command(after_help = "Example:\n  hactl node check node-3")]
+    Check {
+        /// The node.
+        name: String,
+    },
     /// No new instance for this node.
     #[command(after_help = "Example:\n  hactl node cordon node-3\n  hactl node cordon node-3 --force")]
     Cordon {

@@ -13,6 +13,7 @@ mod context;
 mod contexts;
 mod feed;
 mod live;
+mod node_check;
 mod openstack;
 mod output;
 mod policy;

@@ -279,6 +279,7 @@ impl Session {
                     | NodeState::Cleaning { .. } => Ok(ExitCode::SUCCESS),
                 }
             }
+            NodeVerb::Check { name } => self.check_node(&name).await,
             NodeVerb::Delete(delete) => self.delete_node(delete).await,
             NodeVerb::Release(release) => self.release(release).await,
             NodeVerb::Console(console) => console::attach(&self.client, &console).await,

@@ -36,7 +36,7 @@ const VERBS: &[(&str, Prints)] = &[
     (
         "coverage",
         Own(
-            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (what failovers would need and is not fine; absent: nothing); with `--losing` one of `losses`",
+            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (what failovers would need and is not fine; absent: nothing), `fences` (by node: fence checks with findings; absent: none); with `--losing` one of `losses`",
         ),
     ),
     (
@@ -61,6 +61,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("member list", Answer("get", "/v1/members")),
     ("member remove", Answer("delete", "/v1/members/{id}")),
     ("member transfer", Own("`Transfer`, as in the request")),
+    ("node check", Answer("get", "/v1/nodes/{name}/check")),
     ("node console", Text("what the console says, as it is")),
     ("node cordon", Answer("post", "/v1/nodes/{name}/cordon")),
     ("node delete", Answer("delete", "/v1/nodes/{name}")),

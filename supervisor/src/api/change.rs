@@ -385,6 +385,7 @@ fn prepare(
     for node in &mut documents.nodes {
         let old = state.nodes.get(&node.name).map(|record| &*record.node);
         seal.seal_node(node, old).map_err(|error| bad(error.to_string()))?;
+        super::fence_check::credentials_fit(seal, node, old).map_err(bad)?;
     }
     for provider in &mut documents.providers {
         let old = state.providers.get(&provider.name);

@@ -264,6 +264,10 @@ impl Facts<'_> {
         if let Some(mismatch) = record.mismatch() {
             what.push(format!("its hardware is not as declared: {mismatch}"));
         }
+        let fence = self.view.nodes.get(name).and_then(|node| node.fence.as_ref()?.summary());
+        if let Some(fence) = fence.filter(|_| record.maintenance.is_none()) {
+            what.push(format!("{fence}; run `hactl node check {name}`"));
+        }
         let waiting = self.node_waiting(name, record);
         // A quarantined node's reason says the same again, unless it runs.
         if record.maintenance.is_none() && !matches!(record.state, NodeState::Quarantined { .. }) {

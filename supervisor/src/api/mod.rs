@@ -12,6 +12,7 @@ mod console;
 mod events;
 pub mod explain;
 pub mod facts;
+mod fence_check;
 mod flight;
 mod gate;
 mod inventory;
@@ -30,6 +31,7 @@ pub use boot::boot_router;
 pub(crate) use change::read_json;
 pub use change::{Applying, Draining, Limited, Reason, Switch};
 pub use console::{HOW as CONSOLE_HOW, Typing};
+pub use fence_check::NodeCheck;
 pub use inventory::{DifferenceLine, FieldLine, How, ProviderInventory, RemarkLine};
 pub use members::{NewMember, Transfer};
 pub use openapi::description;
@@ -108,6 +110,7 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/status", get(read::status))
         .route("/v1/nodes", get(read::nodes))
         .route("/v1/nodes/{name}", get(read::node).delete(change::delete_node))
+        .route("/v1/nodes/{name}/check", get(fence_check::last_check).post(fence_check::start_check))
         .route("/v1/nodes/{name}/cordon", post(change::cordon))
         .route("/v1/nodes/{name}/maintenance", post(change::maintenance))
         .route("/v1/nodes/{name}/drain", post(change::drain))

@@ -1,8 +1,8 @@
 //! The description of the API (OpenAPI 3.1), made from the handlers themselves.
 
 use super::{
-    answers, change, console, events, explain, flight, inventory, members, policy, power, problem, providers,
-    read, spares,
+    answers, change, console, events, explain, fence_check, flight, inventory, members, policy, power,
+    problem, providers, read, spares,
 };
 use axum::Json;
 use utoipa::OpenApi;
@@ -44,6 +44,8 @@ use utoipa::OpenApi;
         change::release,
         console::read,
         console::type_in,
+        fence_check::last_check,
+        fence_check::start_check,
         power::look,
         power::switch,
         power::interrupt,

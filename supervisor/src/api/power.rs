@@ -6,6 +6,7 @@
 
 use super::answers::{Committed, LevelPower, NodePower};
 use super::change::{Body, Order, Reason, checked, propose};
+use super::fence_check::has_own_bmc;
 use super::read::parse;
 use super::{ApiState, Code, Problem};
 use crate::auth::Caller;
@@ -74,14 +75,20 @@ pub(super) async fn switch(
     Body(Powering { on, reason }): Body<Powering>,
 ) -> Result<Json<Committed>, Problem> {
     let (node, reason) = (parse(&name)?, checked(&reason)?);
+    has_own_bmc(&state, &node)?;
     let hand = if on { Hand::PowerOn } else { Hand::PowerOff };
     propose(&state, &caller, Command::ByHand { node, hand, reason }).await
 }
 
 /// Sends a node's kernel a diagnostic interrupt, on which it dumps and dies.
 #[utoipa::path(post, path = "/v1/nodes/{name}/nmi", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(super) async fn interrupt(Path(name): Path<String>, order: Order) -> Result<Json<Committed>, Problem> {
+pub(super) async fn interrupt(
+    State(state): State<ApiState>,
+    Path(name): Path<String>,
+    order: Order,
+) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;
+    has_own_bmc(&state, &node)?;
     order.propose(|reason| Command::ByHand { node, hand: Hand::Interrupt, reason }).await
 }
 

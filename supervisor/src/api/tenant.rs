@@ -193,7 +193,9 @@ fn part_of_view(view: &View, own: &ClusterState) -> View {
         not_acting: view.not_acting.clone().map(without_others),
         members: view.members.clone(),
         nodes: nodes
-            .map(|(name, node)| (name.clone(), NodeView { waiting: plain(&node.waiting), ..node.clone() }))
+            .map(|(name, node)| {
+                (name.clone(), NodeView { waiting: plain(&node.waiting), fence: None, ..node.clone() })
+            })
             .collect(),
         instances: instances.map(|(name, reasons)| (name.clone(), plain(reasons))).collect(),
         plans: plans.map(|(id, reasons)| (*id, plain(reasons))).collect(),
@@ -227,6 +229,7 @@ fn without_others(reason: Waiting) -> Waiting {
         }
         reason @ (Waiting::NotLeader { .. }
         | Waiting::TakingOver
+        | Waiting::Unfenceable { .. }
         | Waiting::Disarmed { .. }
         | Waiting::Maintenance { .. }
         | Waiting::MembersDisagree { .. }

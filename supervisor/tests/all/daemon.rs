@@ -101,6 +101,7 @@ impl Daemon {
                         let census = executor.census(engine.state(), &cloud, deadline);
                         drop(answer.send(census.await));
                     }
+                    Question::CheckFence(..) => {}
                     Question::Power(node, _, answer) => {
                         let levels = engine.state().nodes[&node].node.fencing.len();
                         let mute = || Err(Refusal::Unreachable("no BMC in this test".to_owned()));

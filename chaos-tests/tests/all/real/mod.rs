@@ -8,6 +8,7 @@ mod demo;
 mod hot_spare;
 mod ipmi_sim;
 mod rack;
+mod readiness;
 
 use crate::rack::rack_binary;
 use chaos_tests::rack::Binaries;

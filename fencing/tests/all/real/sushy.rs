@@ -108,6 +108,10 @@ async fn sushy_emulator_is_fenced_and_switched_on() {
     .await;
     assert!(matches!(stranger, Outcome::Refused(Refusal::WrongIdentity { .. })), "{stranger:?}");
 
+    assert_eq!(crate::check::check(&driver).await.findings, []);
+    let renewed = crate::check::check(&sushy.driver(&"ab".repeat(32), Some(SUSHY_UUID))).await;
+    assert_eq!(renewed.blocker(), Some(vocabulary::FenceFault::Certificate));
+
     let which = sushy.driver(&sushy.fingerprint(), None).look(within(PATIENCE)).await.unwrap_err();
     assert!(which.to_string().contains("which system? `system` has to name one of: "), "{which}");
     let pinned = sushy.driver(&"ab".repeat(32), Some(SUSHY_UUID)).look(within(PATIENCE)).await.unwrap_err();

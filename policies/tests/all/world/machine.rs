@@ -31,6 +31,8 @@ pub(super) struct Machine {
     pub(super) power: bool,
     pub(super) life: Life,
     pub(super) bmc: Bmc,
+    /// What a check of its fence device finds.
+    pub(super) check: DeviceCheck,
     /// What the BMC claims while it lies.
     pub(super) claims_off: bool,
     /// False: it stays dark when it is switched on.
@@ -56,6 +58,7 @@ impl Machine {
             power: on,
             life: if on { Life::Beats } else { Life::Mute },
             bmc: Bmc::Honest,
+            check: DeviceCheck::default(),
             claims_off: false,
             boots: true,
             kexecs: true,

@@ -64,6 +64,7 @@ enum Event {
         effect: Effect,
         outcome: Outcome,
     },
+    FenceChecked(MemberId, NodeId),
     Booted(NodeId, u64),
     Elected(MemberId),
 }
@@ -282,6 +283,7 @@ impl World {
                 self.after(u64::from(count) * interval.0, Event::Asked { to: id, node });
             }
             Output::Check(check) => self.checks.push((id, check)),
+            Output::CheckFence { node, .. } => self.after(30, Event::FenceChecked(id, node)),
             Output::ReadPower { node } => self.after(30, Event::PowerRead { to: id, node }),
             Output::Broadcast(report) => self.broadcast(id, report),
             Output::Watch { node, limits, pause: _ } => {
@@ -326,6 +328,13 @@ impl World {
             Event::PowerRead { to, node } => {
                 let power = self.machines.get(&node).and_then(Machine::read_power);
                 self.feed(to, Input::PowerRead { node, power, took: Millis(0) });
+            }
+            Event::FenceChecked(to, node) => {
+                let levels = self
+                    .machines
+                    .get(&node)
+                    .map(|it| DeviceCheck { power: it.read_power(), ..it.check.clone() });
+                self.feed(to, Input::FenceChecked { node, levels: levels.into_iter().collect() });
             }
             Event::Report { to, report } => self.feed(to, Input::Report(report)),
             Event::Strike(to, effect) if self.wants(to, &effect) => self.strike(&effect),

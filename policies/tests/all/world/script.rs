@@ -609,13 +609,22 @@ fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result<(), String
         ["second", "path", "works"] => machine.paths = vec![0, 1],
         ["bmc", "dies"] => machine.bmc = Bmc::Dead,
         ["bmc", "recovers"] => machine.bmc = Bmc::Honest,
+        ["bmc", "check", "passes"] => machine.check = DeviceCheck::default(),
+        ["bmc", "check", "finds", fault] => {
+            let fault = serde_json::from_value((*fault).into()).map_err(|e| e.to_string())?;
+            machine.check.findings = vec![FenceFinding::blocking(fault, "scripted")];
+        }
+        ["bmc", "resolves", "to", peer] => machine.check.peer = Some((*peer).to_owned()),
+        ["is", "checked"] => {
+            world.feed(world.leader.ok_or("no leader")?, Input::FenceCheckOrdered { node: node.clone() });
+        }
         ["bmc", "lies"] => machine.bmc = Bmc::Lies,
         ["will", "not", "boot"] => machine.boots = false,
         ["will", "boot"] => machine.boots = true,
         ["will", "not", "kexec"] => machine.kexecs = false,
         _ => return Err(variant(&what)),
     }
-    if gasp.is_some() {
+    if let Some(machine) = world.machines.get_mut(node).filter(|_| gasp.is_some()) {
         machine.gasp = gasp;
         let beat = machine.heartbeat(now);
         world.beat(node, &beat);

@@ -103,6 +103,15 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
         let losses = coverage.losses.iter().map(row).collect();
         text.push_str(&format!("\n{}", table(&["LOSS OF", "COVERED"], losses, "")));
     }
+    if !coverage.fences.is_empty() {
+        text.push_str(&format!(
+            "\n{}\n",
+            screen.tint(Tone::Strong, "Fence checks (`hactl node check NODE`)")
+        ));
+        for (node, fence) in &coverage.fences {
+            text.push_str(&format!("  {node}: {}\n", super::fence::readiness(fence, screen)));
+        }
+    }
     if !coverage.troubles.is_empty() {
         text.push_str(&format!(
             "\n{}\n",

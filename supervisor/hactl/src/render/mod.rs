@@ -5,6 +5,7 @@
 
 mod beforehand;
 mod detail;
+mod fence;
 mod inventory;
 mod list;
 mod live;
@@ -17,6 +18,7 @@ pub(crate) use detail::{
     bundle, committed, context, described, effective_policy, event, explanation, failover, instance, node,
     policy, policy_history, power,
 };
+pub(crate) use fence::node_check;
 pub(crate) use inventory::{drift, import};
 pub(crate) use list::{contexts, failovers, instances, members, nodes, policies};
 pub(crate) use live::{Live, live};

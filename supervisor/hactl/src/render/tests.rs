@@ -381,6 +381,7 @@ fn what_would_happen() {
     let gives_up = vec![Concession::Strikes, Concession::DiffersIn];
     let short = Loss { spares, gives_up: [(mail.clone(), gives_up.clone())].into(), held: None };
     let coverage = Coverage {
+        fences: [].into(),
         instances: [
             (name("cache"), Cover::Moving(PlanId(9))),
             (db, Cover::Spare(name("n2"))),

@@ -1,0 +1,61 @@
+//! Whether our Redfish user may switch the power, read from its account. No reset is ever posted to find out.
+
+use super::Redfish;
+use super::model::{Collection, Reset};
+use crate::check::Access;
+use crate::power::DriverError;
+use serde_json::Value;
+use tokio::time::Instant;
+use vocabulary::Permission;
+
+/// The URI that DSP2046 gives for ManagerAccountCollection.
+const ACCOUNTS: &str = "/redfish/v1/AccountService/Accounts";
+/// Accounts that are read in search of ours, a request each. Lower: the permission stays unverified more often.
+const ACCOUNTS_MAX: usize = 16;
+
+impl Redfish {
+    pub(super) async fn read_access(&self, deadline: Instant) -> Result<Access, DriverError> {
+        let (_, system) = self.system(deadline).await?;
+        if let Err(why) = system.reset(&[Reset::ForceOff]) {
+            return Ok(Access::denied(&why));
+        }
+        match self.account(deadline).await {
+            Ok(account) => Ok(account.as_ref().map(access).unwrap_or_default()),
+            // A fence does not need the account service.
+            Err(error) => {
+                tracing::debug!(%error, "read our account; the permission stays unverified");
+                Ok(Access::default())
+            }
+        }
+    }
+
+    /// `None`: it is not listed, as with a user from a directory.
+    async fn account(&self, deadline: Instant) -> Result<Option<Value>, DriverError> {
+        let accounts: Collection = self.0.client.read(ACCOUNTS, deadline).await?;
+        for path in accounts.paths().iter().take(ACCOUNTS_MAX) {
+            match self.0.client.read::<Value>(path, deadline).await {
+                Ok(account) if account.get("UserName").is_some_and(|name| *name == self.0.settings.user) => {
+                    return Ok(Some(account));
+                }
+                // Other users' accounts may be closed to us.
+                Ok(_) | Err(DriverError::Refused(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// A reset needs the privilege ConfigureComponents (bmcweb's privilege registry, `postComputerSystem`), which the standard
+/// roles have or lack by definition. iLO grants it for each account instead.
+fn access(account: &Value) -> Access {
+    let ilo = account.pointer("/Oem/Hpe/Privileges/VirtualPowerAndResetPriv").and_then(Value::as_bool);
+    match (ilo, account.get("RoleId").and_then(Value::as_str)) {
+        (Some(true), _) | (None, Some("Administrator" | "Operator")) => {
+            Access { permission: Permission::Granted, ..Access::default() }
+        }
+        (Some(false), _) => Access::denied("the user lacks the privilege Virtual Power and Reset"),
+        (None, Some("ReadOnly")) => Access::denied("the user has the role ReadOnly"),
+        (None, _) => Access::default(),
+    }
+}

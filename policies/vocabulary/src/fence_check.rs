@@ -1,0 +1,131 @@
+//! The result of trying a fence device up to the last harmless step, and how to fix each fault.
+
+use crate::Power;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// Longest text from a device that is kept, in characters. Leaves room for a URL and a certificate's fingerprint.
+const DETAIL_MAX: usize = 400;
+
+/// What a check found at one fencing level.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeviceCheck {
+    /// As [`crate::FenceDevice::place`] names it.
+    pub device: String,
+    /// `None`: the login or the reading failed.
+    pub power: Option<Power>,
+    /// The system GUID that the device reports.
+    pub guid: Option<String>,
+    /// The address and port that its name resolved to, if they identify one machine.
+    pub peer: Option<String>,
+    pub permission: Permission,
+    pub findings: Vec<FenceFinding>,
+}
+
+impl DeviceCheck {
+    /// The fault that would make a fence at this level fail.
+    pub fn blocker(&self) -> Option<FenceFault> {
+        self.findings.iter().find(|finding| finding.blocks).map(|finding| finding.fault)
+    }
+}
+
+/// Whether our user may switch the power.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Permission {
+    Granted,
+    Denied,
+    /// The device does not say. Only switching would show it.
+    #[default]
+    Unverified,
+}
+
+/// One thing to fix.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FenceFinding {
+    pub fault: FenceFault,
+    /// In the words of the driver or the device.
+    pub detail: String,
+    /// True: a fence would fail. False: it would work at present, but is at risk.
+    pub blocks: bool,
+}
+
+impl FenceFinding {
+    pub fn blocking(fault: FenceFault, detail: &str) -> Self {
+        let detail = detail.chars().take(DETAIL_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
+        FenceFinding { fault, detail, blocks: true }
+    }
+
+    pub fn warning(fault: FenceFault, detail: &str) -> Self {
+        FenceFinding { blocks: false, ..Self::blocking(fault, detail) }
+    }
+}
+
+/// The kinds of fault, by what the operator has to do about them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FenceFault {
+    Settings,
+    Unreachable,
+    Certificate,
+    Password,
+    SessionsFull,
+    /// The login was refused for any other reason.
+    Login,
+    Unreadable,
+    Permission,
+    Identity,
+    SharedAddress,
+    SharedGuid,
+}
+
+impl FenceFault {
+    /// The operator's next step.
+    pub fn fix(self) -> &'static str {
+        match self {
+            Self::Settings => "correct the named key in the node's document and run `hactl apply`",
+            Self::Unreachable => {
+                "check the address, the route and firewall from the leader, and that the device has power"
+            }
+            Self::Certificate => {
+                "if the certificate was renewed, verify it on the BMC and apply its `fingerprint` or `ca`"
+            }
+            Self::Password => {
+                "apply the current user and password, or restore them on the device and unlock the account"
+            }
+            Self::SessionsFull => {
+                "close other tools' sessions (`ipmitool session info all` on the node), or reset the BMC"
+            }
+            Self::Login => "compare the login settings (cipher suite, K_g) with those of the device",
+            Self::Unreadable => {
+                "check that the document names the right system or outlet, then reset the device"
+            }
+            Self::Permission => "give the user the Operator role or higher, and allow forced power-off",
+            Self::Identity => {
+                "look for swapped BMC addresses; if the mainboard was replaced, apply the new `identity.guid`"
+            }
+            Self::SharedAddress => "correct the address of one node, or delete the duplicate node",
+            Self::SharedGuid => {
+                "if both are one machine, correct the address or delete the duplicate; if not, give each its own GUID"
+            }
+        }
+    }
+}
+
+impl fmt::Display for FenceFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Settings => "unusable device settings",
+            Self::Unreachable => "device unreachable",
+            Self::Certificate => "certificate or TLS settings not accepted",
+            Self::Password => "wrong password or user",
+            Self::SessionsFull => "BMC session table full",
+            Self::Login => "login refused",
+            Self::Unreadable => "power state unreadable",
+            Self::Permission => "no permission to switch power",
+            Self::Identity => "BMC belongs to another machine",
+            Self::SharedAddress => "BMC shared with another node",
+            Self::SharedGuid => "same GUID as another node",
+        })
+    }
+}

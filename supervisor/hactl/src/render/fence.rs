@@ -1,0 +1,63 @@
+//! Fence readiness: `hactl node check`, and its line in other screens.
+
+use super::{Screen, Tone};
+use policies::{DeviceCheck, FenceFault, FenceReadiness, Permission, Power};
+use supervisor::api::NodeCheck;
+use supervisor::time;
+
+pub(crate) fn node_check(check: &NodeCheck, screen: &Screen) -> String {
+    let NodeCheck { name, levels, fenceable, .. } = check;
+    if levels.is_empty() {
+        return format!(
+            "{name} has no fence device. Add [[node.fencing]] to its document and run `hactl apply`.\n"
+        );
+    }
+    let mut text = String::new();
+    for (level, number) in levels.iter().zip(1..) {
+        text.push_str(&format!("Level {number}: {}\n", screen.tint(Tone::Strong, &level.device)));
+        let mut lines = steps(level, check.guid.is_some());
+        for finding in &level.findings {
+            let (label, tone) =
+                if finding.blocks { ("Fault", Tone::Bad) } else { ("Warning", Tone::Careful) };
+            lines.push((label, screen.tint(tone, &finding.fault.to_string())));
+            lines.extend([("Detail", finding.detail.clone()), ("Fix", finding.fault.fix().to_owned())]);
+        }
+        text.extend(lines.iter().map(|(label, value)| format!("  {label:<12}{value}\n")));
+    }
+    let (tone, verdict) = match (fenceable, levels.iter().all(|level| level.findings.is_empty())) {
+        (true, true) => (Tone::Good, "can be fenced"),
+        (true, false) => (Tone::Careful, "can be fenced, but needs the fixes above"),
+        (false, _) => (Tone::Bad, "cannot be fenced"),
+    };
+    text + &screen.tint(tone, &format!("{name} {verdict}.")) + "\n"
+}
+
+/// What was read; nothing if the device could not be.
+fn steps(level: &DeviceCheck, has_guid: bool) -> Vec<(&'static str, String)> {
+    let power = match level.power {
+        Some(Power::On) => "on",
+        Some(Power::Off) => "off",
+        None => return vec![],
+    };
+    let identity = match &level.guid {
+        _ if level.blocker() == Some(FenceFault::Identity) => "does not match".to_owned(),
+        Some(guid) if has_guid => format!("matches ({guid})"),
+        Some(guid) => format!("not verified; if {guid} is this machine, set it as `identity.guid`"),
+        None => "not verified: the device reports no GUID".to_owned(),
+    };
+    let permission = match level.permission {
+        Permission::Granted => "may switch power",
+        Permission::Denied => "denied",
+        Permission::Unverified => "not verified: only switching would show it",
+    };
+    vec![("Power", power.to_owned()), ("Identity", identity), ("Permission", permission.to_owned())]
+}
+
+pub(super) fn readiness(fence: &FenceReadiness, screen: &Screen) -> String {
+    let result = match fence.summary() {
+        None if fence.levels.is_empty() => return "not checked yet".to_owned(),
+        None => screen.tint(Tone::Good, "passed"),
+        Some(summary) => screen.tint(Tone::Bad, &summary),
+    };
+    format!("{result}, {} ago", time::length(fence.age))
+}

@@ -1,0 +1,95 @@
+//! Fence readiness in the API: `hactl node check`, and requests that are refused because of a fence device.
+//!
+//! A slow BMC takes longer than a request may, so POST starts a check and GET reads its result.
+
+use super::read::parse;
+use super::{ApiState, Code, Problem};
+use crate::runtime::Question;
+use crate::seal::{Seal, Secret};
+use axum::Json;
+use axum::extract::{Path, State};
+use policies::{DeviceCheck, FenceDevice, FenceFault, FenceReadiness, Node, NodeId};
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+use utoipa::ToSchema;
+
+/// Read and dropped: an unread body can end the connection before the answer.
+type IgnoredBody = axum::body::Bytes;
+
+/// The newest check of a node's fence devices.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NodeCheck {
+    #[schema(value_type = String)]
+    pub name: NodeId,
+    /// A newer result is on its way: ask again.
+    pub pending: bool,
+    /// At least one level would work.
+    pub fenceable: bool,
+    /// The GUID in the node's document.
+    pub guid: Option<String>,
+    /// For each fencing level: `device`, `power`, `guid`, `peer`, `permission`, and `findings` (`fault`, `detail`, `blocks`).
+    #[schema(value_type = Vec<Object>)]
+    pub levels: Vec<DeviceCheck>,
+}
+
+/// The newest check of a node's fence devices.
+#[utoipa::path(get, path = "/v1/nodes/{name}/check", params(("name" = String, Path)), responses((status = 200, body = NodeCheck), (status = 404, body = Problem)))]
+pub(super) async fn last_check(
+    State(state): State<ApiState>,
+    Path(name): Path<String>,
+) -> Result<Json<NodeCheck>, Problem> {
+    let name: NodeId = parse(&name)?;
+    let node = state.store.read(|state| state.nodes.get(&name).map(|record| record.node.clone()));
+    let node = node.ok_or_else(|| Problem::not_there(&format!("node {name}"), "node list"))?;
+    let unchecked = || FenceReadiness { pending: !node.fencing.is_empty(), ..FenceReadiness::default() };
+    let fence = readiness(&state, &name).unwrap_or_else(unchecked);
+    let fenceable = !fence.levels.is_empty() && fence.blocker().is_none();
+    let (guid, levels) = (node.identity.guid.clone(), fence.levels.to_vec());
+    Ok(Json(NodeCheck { name, pending: fence.pending, fenceable, guid, levels }))
+}
+
+/// Starts a check of a node's fence devices. It switches nothing, but logs in even if the password was refused lately.
+#[utoipa::path(post, path = "/v1/nodes/{name}/check", params(("name" = String, Path)), responses((status = 200, body = NodeCheck), (status = 404, body = Problem)))]
+pub(super) async fn start_check(
+    State(state): State<ApiState>,
+    Path(name): Path<String>,
+    _: IgnoredBody,
+) -> Result<Json<NodeCheck>, Problem> {
+    let (answer, started) = oneshot::channel();
+    let gone = || Problem::new(Code::NotYet, "this member is starting or stopping", "try again");
+    state.ask.send(Question::CheckFence(parse(&name)?, answer)).await.map_err(|_| gone())?;
+    started.await.map_err(|_| gone())?;
+    last_check(State(state), Path(name)).await
+}
+
+fn readiness(state: &ApiState, node: &NodeId) -> Option<FenceReadiness> {
+    state.view.borrow().nodes.get(node)?.fence.clone()
+}
+
+/// Refuses an order by hand that may hit another node's machine.
+pub(super) fn has_own_bmc(state: &ApiState, node: &NodeId) -> Result<(), Problem> {
+    let fence = readiness(state, node).unwrap_or_default();
+    match fence.findings().find(|it| it.blocks && it.fault == FenceFault::SharedAddress) {
+        Some(it) => {
+            Err(Problem::new(Code::Rejected, format!("{node}: {} ({})", it.fault, it.detail), it.fault.fix()))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Refuses new credentials that IPMI cannot carry. The state machine cannot: it sees passwords only sealed.
+pub(super) fn credentials_fit(seal: &Seal, node: &Node, old: Option<&Node>) -> Result<(), String> {
+    use fencing::ipmi::{BadSettings, Settings};
+    let new = node.fencing.iter().filter(|device| old.is_none_or(|old| !old.fencing.contains(device)));
+    for bmc in new.filter_map(FenceDevice::bmc) {
+        let FenceDevice::Ipmi { address, user, password, cipher_suite, .. } = bmc else { continue };
+        let password =
+            seal.open(Secret::BmcPassword(&node.name), password).map_err(|error| error.to_string())?;
+        if let Err(why @ (BadSettings::User | BadSettings::Password)) =
+            Settings::new(address, user, &password, *cipher_suite)
+        {
+            return Err(format!("node/{}: {why}; set a shorter one on the BMC", node.name));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,22 @@
+//! Gauges that tell whether a failover would find its fence devices and spares in order.
+
+use super::{MetricsError, add, word};
+use policies::Coverage;
+use prometheus::{IntGauge, IntGaugeVec, Opts, Registry};
+
+pub(super) fn describe_fences(r: &Registry, coverage: &Coverage) -> Result<(), MetricsError> {
+    let help = "Nodes whose fence devices all failed their check; reported by the leader.";
+    let unfenceable = add(r, IntGauge::new("ha_nodes_unfenceable", help))?;
+    let help = "1 for each fault of a node's fence devices; `impact` is `unfenceable` or `at_risk`. Reported by the leader.";
+    let faults =
+        add(r, IntGaugeVec::new(Opts::new("ha_node_fence_fault", help), &["node", "fault", "impact"]))?;
+    for (node, fence) in &coverage.fences {
+        let is_blocked = fence.blocker().is_some();
+        unfenceable.add(i64::from(is_blocked));
+        let impact = if is_blocked { "unfenceable" } else { "at_risk" };
+        for finding in fence.findings() {
+            faults.with_label_values(&[node.as_str(), &word(&finding.fault), impact]).set(1);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,86 @@
+//! Exports the counters of rare events at 0 before the first event.
+//!
+//! A series that first appears with the value 1 has no `increase()` or `rate()` (prometheus/prometheus issue 1673).
+
+use super::Metrics;
+use policies::{Action, ClusterState, Verdict, Waiting};
+use serde::de::value::{MapDeserializer, StrDeserializer};
+use serde::de::{Deserialize, Error};
+
+impl Metrics {
+    /// The series whose labels are known at the start.
+    pub(super) fn zeroed(self) -> Self {
+        for (counter, labels) in [
+            (&self.detections, variants(Verdict::deserialize(StrDeserializer::new("")))),
+            (&self.guard_blocks, variants(Waiting::deserialize(StrDeserializer::new("")))),
+            (&self.decisions, &["failover", "fence", "replacement", "withheld"]),
+            (&self.failovers, &["done", "replaced", "cancelled", "stuck"]),
+        ] {
+            for label in labels {
+                counter.with_label_values(&[label]);
+            }
+        }
+        for action in variants(Action::deserialize(MapDeserializer::new([("do", "")].into_iter()))) {
+            self.effect_seconds.with_label_values(&[action]);
+            for result in ["done", "refused", "unknown"] {
+                self.effects.with_label_values(&[*action, result]);
+            }
+        }
+        for phase in ["reserved", "stopping", "fencing", "moving", "starting"] {
+            self.phase_seconds.with_label_values(&[phase]);
+        }
+        for result in ["applied", "rejected", "lost"] {
+            self.commit_seconds.with_label_values(&[result]);
+        }
+        self
+    }
+
+    /// The series of each node. Not only of quarantined ones: the fence and the event may fall between two scrapes.
+    pub(super) fn zero_nodes(&self, state: &ClusterState) {
+        for node in state.nodes.keys() {
+            self.cut_again.with_label_values(&[node.as_str()]);
+        }
+    }
+}
+
+/// The names of an enum's variants, which serde lists when it is given an unknown one. A list kept here would miss new ones.
+fn variants<T>(refused: Result<T, Variants>) -> &'static [&'static str] {
+    refused.err().map_or(&[], |variants| variants.0)
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("expected one of {0:?}")]
+struct Variants(&'static [&'static str]);
+
+impl Error for Variants {
+    fn custom<T>(_: T) -> Self {
+        Variants(&[])
+    }
+
+    fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Self {
+        Variants(expected)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{everything, text};
+    use super::*;
+    use policies::{Command, LogIndex, MemberId, Proposal, Wall};
+
+    #[test]
+    fn counters_of_events_exist_at_zero_before_the_first_one() {
+        let mut state = ClusterState::default();
+        let command = Command::Describe(Box::new(toml::from_str("[[node]]\nname = 'n1'").unwrap()));
+        state.apply(LogIndex(1), &Proposal { at: Wall(0), by: "test".into(), command }).unwrap();
+        let before = text(&Metrics::new("demo", MemberId(1)).unwrap(), &state);
+        let after = everything();
+        // The loop copies these totals ten times a second, zeros included. Requests have no closed set of labels.
+        let exempt = ["#", "ha_heartbeat", "ha_flight_", "ha_api_"];
+        let counts = after.lines().filter(|line| line.contains("_total") || line.contains("_count"));
+        for line in counts.filter(|line| !exempt.iter().any(|prefix| line.starts_with(prefix))) {
+            let (series, _) = line.rsplit_once(' ').unwrap();
+            assert!(before.contains(&format!("{series} 0\n")), "{series} is born at its first event");
+        }
+    }
+}
