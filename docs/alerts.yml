@@ -53,6 +53,12 @@ groups:
         annotations:
           summary: "{{ $labels.node }} can still be fenced, but a fence device has a fault: {{ $labels.fault }}."
           action: "`hactl node check {{ $labels.node }}` says how to fix it."
+      - alert: HaSpareDrillFailed
+        expr: max by (node) (ha_spare_drill_failed) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Spare {{ $labels.node }} failed its drill."
+          action: "`hactl node show {{ $labels.node }}` says why. Repair it and drill it again, or cordon it."
       - alert: HaCheckFailed
         expr: max by (kind, finding) (ha_checks_failed) > 0
         for: 10m

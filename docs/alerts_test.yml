@@ -154,3 +154,15 @@ tests:
             exp_annotations:
               summary: "n2 can still be fenced, but a fence device has a fault: sessions_full."
               action: "`hactl node check n2` says how to fix it."
+  - interval: 15s
+    input_series:
+      - {series: 'ha_spare_drill_failed{instance="m1",node="s1"}', values: '1+0x8'}
+      - {series: 'ha_spare_drill_failed{instance="m1",node="s2"}', values: '0+0x8'}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: HaSpareDrillFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, node: s1}
+            exp_annotations:
+              summary: Spare s1 failed its drill.
+              action: "`hactl node show s1` says why. Repair it and drill it again, or cordon it."

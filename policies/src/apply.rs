@@ -139,6 +139,7 @@ impl ClusterState {
             | Command::Approve { .. }
             | Command::Release { .. }
             | Command::ByHand { .. }
+            | Command::Drill { .. }
             | Command::Backup { .. } => self.order(story, by, command)?,
             Command::Lead { leader, step } => {
                 let newest = self.leadership.map_or(LeaderEpoch(0), |l| l.epoch);
@@ -212,6 +213,7 @@ impl ClusterState {
                 story.tell(&[node_key(node)], format!("{node} is a spare again"));
             }
             Step::CutAgain { node } => self.cut_again(story, leader, node)?,
+            Step::Drill { node, step } => self.drill_step(story, leader, node, step)?,
             Step::Claim { node } => self.claim(story, leader, node)?,
             Step::Clean { node } => self.clean(story, leader, node)?,
             Step::Discover { node, found } => self.discover(story, node, found)?,
@@ -334,6 +336,7 @@ impl ClusterState {
                     return Err(wrong_state(from, &format!("the node of {instance}")));
                 }
                 let spare = self.node(spare)?;
+                spare.no_drill()?;
                 if spare.state != NodeState::Spare {
                     return Err(wrong_state(spare, "spare"));
                 }

@@ -172,6 +172,8 @@ pub enum Command {
     ByHand { node: NodeId, hand: Hand, reason: String },
     /// Keep what is on an instance's volumes now, each as a snapshot, once. The leader records an intent for each ([`Step::Keep`]).
     Backup { instance: InstanceId, reason: String },
+    /// Switch a free spare on, wait until it answers, and switch it off.
+    Drill { node: NodeId, reason: String },
     /// A new leader begins; its log index is the leadership epoch (R10).
     TookOver {
         member: MemberId,
@@ -282,8 +284,29 @@ pub enum Step {
     Clean { node: NodeId },
     /// A released node has drained, and was cleaned if it is a cloud's: it is a spare again.
     Cleaned { node: NodeId },
+    /// A drill goes on. Where that switches power, its log index is the token of the effect.
+    Drill { node: NodeId, step: DrillStep },
     /// The agent of a node found other hardware than is recorded.
     Discover { node: NodeId, found: Box<Capabilities> },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrillStep {
+    /// This policy orders one.
+    Schedule(PolicyId),
+    SwitchOn,
+    SwitchOff(DrillResult),
+    End(DrillResult),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrillResult {
+    Passed(String),
+    Failed(String),
+    /// Says nothing about the spare.
+    Aborted(String),
 }
 
 impl Command {
@@ -313,6 +336,7 @@ impl Command {
             | Command::Approve { .. }
             | Command::Release { .. }
             | Command::ByHand { .. }
+            | Command::Drill { .. }
             | Command::Backup { .. }
             | Command::TookOver { .. }
             | Command::Lead { .. } => false,

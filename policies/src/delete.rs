@@ -43,6 +43,7 @@ impl ClusterState {
     fn delete_node(&mut self, name: &NodeId) -> Result<(), Rejected> {
         let record = self.node(name)?;
         self.no_plan_about(name)?;
+        record.no_drill()?;
         let in_use = |why: String| Err(Rejected::InUse { what: node_key(name), why });
         match &record.state {
             NodeState::Spare => {}

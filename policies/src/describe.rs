@@ -34,6 +34,7 @@ impl NodeRecord {
             confirmed_off: None,
             by_hand: vec![],
             found: None,
+            drill: None,
         }
     }
 }
@@ -114,6 +115,7 @@ impl ClusterState {
         }
         if let Some(record) = self.nodes.get_mut(&node.name) {
             if *record.node != *node {
+                record.no_drill()?;
                 // Its addresses may be new: what we saw under the old ones counts no longer.
                 record.verdict = Verdict::Unknown;
             }
@@ -225,6 +227,7 @@ impl ClusterState {
         if let Some(why) = unlike(&instance.networks, &node.node.ports, &self.providers) {
             return Err(bad(format!("{}: {why}", node.node.name)));
         }
+        node.no_drill()?;
         if known.is_none() && node.state != NodeState::Spare {
             let (node, found) = (instance.node.clone(), node.state.to_string());
             return Err(Rejected::WrongState { node, found, wanted: "spare".to_owned() });

@@ -449,6 +449,10 @@ impl Engine {
         self.memory.refresh(now);
         let mut commands = vec![];
         for (name, record) in &self.state.nodes {
+            // A drill starts and stops it on purpose.
+            if record.drilling().is_some() {
+                continue;
+            }
             // A spare that was never seen alive is expected to be off; it can only become healthy.
             let may_be_off = record.state == NodeState::Spare && record.verdict == Verdict::Unknown;
             if !may_be_off && !is_expected_alive(&self.state, record) {

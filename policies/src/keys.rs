@@ -233,6 +233,12 @@ pub const KEYS: &[Key] = &[
         "`any` (also if it is left out): a cloud may give the instance the MAC address of the spare's NIC; `keep`: no spare fits where it would, that is wherever the instance has a `vif`",
     ),
     key(
+        "spares.drill_windows",
+        Kind::Windows,
+        "quiet hours, in UTC, in which the spares with `spares.labels` are drilled one at a time (`Sun 02:00-04:00`); none: never",
+    ),
+    optional("spares.drill_every", Kind::Time, "least time between two drills of one spare; absent: `7d`"),
+    key(
         "acting.mode",
         Kind::Word,
         "`automatic`: a decided failover begins; `approval`: it waits for `hactl failover approve`; `shadow`: it is recorded and never begins",

@@ -5,6 +5,7 @@
 //! What it never does: lower the level.
 
 use crate::command::{Command, Documents, Step};
+use crate::policy::Policy;
 use crate::state::ClusterState;
 use vocabulary::{Doubt, Level, LogIndex, Millis, Outcome, Seen};
 
@@ -12,11 +13,14 @@ impl Command {
     /// The lowest level at which this may be proposed.
     pub fn needs(&self) -> Level {
         match self {
-            Command::Describe(documents) => documents.needs(),
+            Command::Describe(documents) => {
+                documents.policies.iter().map(|it| it.policy.needs()).fold(documents.needs(), Level::max)
+            }
             Command::Forced { order, .. } => order.needs(),
             Command::Lead { step, .. } => step.needs(),
+            Command::SetPolicy { policy, .. } => policy.needs(),
+            Command::Drill { .. } => Level::PROOFS,
             Command::Note { .. }
-            | Command::SetPolicy { .. }
             | Command::DeletePolicy { .. }
             | Command::Delete { .. }
             | Command::Arm { .. }
@@ -37,10 +41,18 @@ impl Command {
     }
 }
 
+impl Policy {
+    fn needs(&self) -> Level {
+        let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
+        if drills { Level::PROOFS } else { Level::FIRST }
+    }
+}
+
 impl Step {
     fn needs(&self) -> Level {
         match self {
             Step::Resolve { outcome: Outcome::Done(Seen::Asked(_)), .. } => Level::PROOFS,
+            Step::Drill { .. } => Level::PROOFS,
             Step::Raise { .. }
             | Step::Judge { .. }
             | Step::Withhold { .. }

@@ -27,6 +27,7 @@ mod delete;
 mod describe;
 mod doubt;
 mod drift;
+mod drill;
 pub mod engine;
 mod fence_readiness;
 pub mod flight;

@@ -245,6 +245,7 @@ impl ClusterState {
                 story.tell(&[node_key(node)], format!("{by} released {node}: {reason}"));
             }
             Command::ByHand { node, hand, reason } => self.by_hand(story, by, node, *hand, reason)?,
+            Command::Drill { node, reason } => self.order_drill(story, node, order(reason), None)?,
             Command::Backup { instance, reason } => self.back_up(story, by, instance, reason)?,
             Command::Note { .. }
             | Command::Describe(_)
@@ -297,6 +298,7 @@ impl ClusterState {
         let leader = self.leadership.map(|leadership| leadership.epoch).unwrap_or_default();
         let record = self.node_mut(node)?;
         record.allows(hand)?;
+        record.no_drill()?;
         if record.node.fencing.is_empty() {
             let why = "it has no fencing device that could do it; describe one in its `fencing`".to_owned();
             return Err(Rejected::BadValue { what: node_key(node), why });

@@ -88,10 +88,11 @@ pub(crate) fn candidates<'a>(
 type Need = fn(&Instance, &Spares, &Candidate) -> Option<String>;
 
 /// Every need, in the order in which a misfit is reported.
-const NEEDS: [Need; 17] = [
+const NEEDS: [Need; 18] = [
     cordoned,
     maintenance,
     not_ordered,
+    not_drilling,
     healthy,
     strikes,
     fenceable,
@@ -118,6 +119,10 @@ fn maintenance(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
 
 fn not_ordered(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
     spare.record.fence_order.as_ref().map(|order| format!("to be fenced ({})", order.reason))
+}
+
+fn not_drilling(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
+    spare.record.drilling().map(|_| "in a drill, which stops if a failover needs it".to_owned())
 }
 
 fn healthy(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {

@@ -3,6 +3,7 @@
 
 mod aftermath;
 mod claim;
+mod drill;
 mod evidence;
 mod ordered;
 
@@ -72,6 +73,7 @@ pub(crate) fn plan(desk: &Desk) -> Wishes {
     for record in desk.state.instances.values() {
         desk.instance(record, &mut wishes);
     }
+    desk.drills(&mut wishes);
     wishes
 }
 

@@ -173,6 +173,12 @@ pub struct Spares {
     /// Whether the instance may get another MAC address there.
     #[serde(default, skip_serializing_if = "MacRule::is_any")]
     pub mac: MacRule,
+    /// The hours in which drills of the spares with `labels` begin by themselves; none: never.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drill_windows: Vec<Window>,
+    /// The least time between two drills of one spare; absent: a week. Lower: more wear. Higher: a dead spare is found later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drill_every: Option<Millis>,
 }
 
 fn two() -> u32 {
@@ -196,6 +202,8 @@ impl Default for Spares {
             strikes_within: a_week(),
             give_up: vec![],
             mac: MacRule::Any,
+            drill_windows: vec![],
+            drill_every: None,
         }
     }
 }
@@ -475,6 +483,10 @@ impl Policy {
                 millis("takeover.start_deadline", self.takeover.start_deadline),
                 millis("fencing.provider_effect_max", f.provider_effect_max),
             ),
+            (
+                millis("spares.drill_every", self.spares.drill_every.unwrap_or_else(a_week)),
+                millis("an hour", Millis::secs(3_600)),
+            ),
             (count("brakes.fences_in_flight_max", b.fences_in_flight_max), count("one fence", 1)),
             (
                 count("brakes.fences_per_10min_max", b.fences_per_10min_max),
@@ -501,6 +513,11 @@ impl Policy {
             given_up.iter().enumerate().find(|(at, word)| given_up.iter().take(*at).any(|w| w == *word))
         {
             return Err(BadPolicy::Unreadable(format!("spares.give_up: {} is given up twice", twice.1)));
+        }
+        if self.spares.drill_windows.len() > WINDOWS_MAX {
+            return Err(BadPolicy::Unreadable(format!(
+                "spares.drill_windows: more than {WINDOWS_MAX} windows"
+            )));
         }
         self.acting.validate()?;
         match at_least.into_iter().find(|((_, left), (_, right))| left < right) {
@@ -624,6 +641,8 @@ mod tests {
         policy.spares.strikes_max = Some(2);
         policy.spares.give_up = vec![Concession::Labels];
         policy.spares.mac = MacRule::Keep;
+        policy.spares.drill_windows = vec!["Sun 02:00-04:00".parse().unwrap()];
+        policy.spares.drill_every = Some(a_week());
         policy.acting.windows = vec!["Mon 08:00-18:00".parse().unwrap()];
         policy.acting.outside = Some(Mode::Shadow);
         policy.backups.kept = 3;

@@ -94,6 +94,8 @@ fn same_matter(a: &Command, b: &Command) -> bool {
             (Step::Withhold { node: a, .. }, Step::Withhold { node: b, .. }) => a == b,
             // One plan at a time: the second is decided on the state that the first has left (brakes, spares).
             (Step::Begin(_) | Step::Replace { .. }, Step::Begin(_) | Step::Replace { .. }) => true,
+            // One at a time, so that policies never begin two drills at once.
+            (Step::Drill { .. }, Step::Drill { .. }) => true,
             (Step::Stick { plan: a, .. }, Step::Stick { plan: b, .. }) => a == b,
             (Step::Resolve { token: a, .. }, Step::Resolve { token: b, .. }) => a == b,
             (Step::Place { plan: a, .. }, Step::Place { plan: b, .. }) => a == b,

@@ -1,6 +1,6 @@
 //! The replicated state: what we know, what we decided. Changed only by `apply.rs`.
 
-use crate::command::{Documents, Rejected};
+use crate::command::{Documents, DrillResult, Rejected};
 use crate::plan::{Evidence, FenceProof, Intent, Phase, Plan, Start, Verdict};
 use crate::policy::Policy;
 use crate::waiting::Waiting;
@@ -126,6 +126,33 @@ pub struct NodeRecord {
     /// The hardware that its agent found last; `None`: no agent has told yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<Box<Capabilities>>,
+    /// Its running or last drill.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drill: Option<Box<Drill>>,
+}
+
+/// A trial start of a spare (`drill.rs`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drill {
+    /// The log index of the order.
+    pub id: LogIndex,
+    pub order: Order,
+    /// How long the spare has to answer after power-on.
+    pub start_max: Millis,
+    pub stage: DrillStage,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrillStage {
+    Ordered,
+    Starting,
+    /// With the result, if the power-off works.
+    Stopping(DrillResult),
+    Ended {
+        result: DrillResult,
+        at: Wall,
+    },
 }
 
 /// What an operator did to a node by hand.

@@ -324,10 +324,18 @@ fn keep() -> LogEntry {
     LogEntry { id: id(7, 49), content: Content::Proposal(proposal) }
 }
 
+fn drill() -> LogEntry {
+    let step = policies::DrillStep::SwitchOff(policies::DrillResult::Passed("answered".to_owned()));
+    let step = policies::Step::Drill { node: "s1".parse().unwrap(), step };
+    let command = policies::Command::Lead { leader: policies::LeaderEpoch(40), step };
+    let proposal = Proposal { at: policies::Wall(1_790_000_000_000), by: "member/m3".to_owned(), command };
+    LogEntry { id: id(7, 50), content: Content::Proposal(proposal) }
+}
+
 /// What is on disk today must be readable for ever. To see why a line changed, read it: it is JSON behind five bytes.
 #[test]
 fn the_bytes_on_disk_do_not_change() {
-    let records: [(&str, Vec<u8>); 11] = [
+    let records: [(&str, Vec<u8>); 12] = [
         ("vote", seal::seal(&Vote { term: 7, member: 3, committed: true }).unwrap()),
         ("purged", seal::seal(&id(7, 41)).unwrap()),
         ("blank", seal::seal(&LogEntry { id: id(7, 42), content: Content::Blank }).unwrap()),
@@ -348,6 +356,7 @@ fn the_bytes_on_disk_do_not_change() {
         ("by_hand", seal::seal(&by_hand()).unwrap()),
         ("backup", seal::seal(&backup()).unwrap()),
         ("keep", seal::seal(&keep()).unwrap()),
+        ("drill", seal::seal(&drill()).unwrap()),
     ];
     let escape = |bytes: &[u8]| bytes.escape_ascii().to_string();
     let found: String = records.iter().map(|(name, bytes)| format!("{name} {}\n", escape(bytes))).collect();

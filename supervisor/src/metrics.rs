@@ -207,6 +207,7 @@ impl Metrics {
             | Command::Approve { .. }
             | Command::Release { .. }
             | Command::ByHand { .. }
+            | Command::Drill { .. }
             | Command::Backup { .. }
             | Command::TookOver { .. } => {}
         }
@@ -237,6 +238,7 @@ impl Metrics {
             | Step::Place { .. }
             | Step::Lapse { .. }
             | Step::Claim { .. }
+            | Step::Drill { .. }
             | Step::Clean { .. }
             | Step::Cleaned { .. }
             | Step::Keep { .. }
@@ -299,6 +301,7 @@ impl Metrics {
         let gauges = Registry::new();
         describe_cluster(&gauges, scene)?;
         describe_nodes(&gauges, scene.state)?;
+        readiness::describe_drills(&gauges, scene.state)?;
         if let Some(coverage) = scene.coverage {
             describe_coverage(&gauges, coverage)?;
             readiness::describe_fences(&gauges, coverage)?;
@@ -541,6 +544,9 @@ mod tests {
             state.apply(LogIndex(index), &proposal).unwrap();
             metrics.applied(&proposal, &state);
         }
+        let stage = DrillStage::Ended { result: DrillResult::Passed(String::new()), at: Wall(0) };
+        let drill = Drill { id: LogIndex(7), order: Order::default(), start_max: Millis(0), stage };
+        state.nodes.get_mut(&n1).unwrap().drill = Some(Box::new(drill));
         metrics.effect(&Action::PowerOn { node: n1 }, &Outcome::Done(Seen::On), Millis(300));
         metrics.heartbeats([("accepted", 1)]);
         metrics.answers([("sent", 1)]);

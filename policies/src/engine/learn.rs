@@ -73,6 +73,8 @@ impl Engine {
                 }
                 self.rewatch(now, outputs);
             }
+            // It begins with a fresh reading.
+            Command::Drill { node, .. } => drop(self.power_due.remove(node)),
             Command::ByHand { .. } => {
                 self.memory.intents.insert(index, (now, None));
             }
@@ -96,7 +98,7 @@ impl Engine {
     fn remember(&mut self, now: Mono, index: LogIndex, step: &Step, outputs: &mut Vec<Output>) {
         match step {
             Step::Begin(_) | Step::Replace { .. } => self.entered(now, PlanId(index.0)),
-            Step::Claim { .. } | Step::Clean { .. } | Step::CutAgain { .. } => {
+            Step::Drill { .. } | Step::Claim { .. } | Step::Clean { .. } | Step::CutAgain { .. } => {
                 self.memory.intents.insert(index, (now, None));
             }
             Step::Intend { plan, .. } => {

@@ -375,6 +375,17 @@ pub(crate) enum SpareVerb {
         after_help = "Example:\n  hactl spare add node-9 --bmc 10.1.0.9 --user ha --password-file node-9.pw --domain rack=r2 --port rack/sw1/9\n  pass bmc/node-9 | hactl spare add node-9 --bmc 10.1.0.9:7623 --user ha --password-file - --cipher-suite 3"
     )]
     Add(Box<SpareAdd>),
+    /// Switch a free spare on, wait for its agent or a probe reply, and switch it off. Always waits; exits with 1 unless it passes.
+    #[command(after_help = "Example:\n  hactl spare drill node-9")]
+    Drill {
+        /// The spare.
+        name: String,
+        /// Why; kept in the history.
+        #[arg(long, default_value = "routine test")]
+        reason: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Take a spare out of the inventory, as `node delete` does.
     #[command(
         after_help = "Example:\n  hactl spare remove node-9 --reason 'sent back, RMA-4711' --yes node-9"

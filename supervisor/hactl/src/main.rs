@@ -11,6 +11,7 @@ mod confirm;
 mod console;
 mod context;
 mod contexts;
+mod drill;
 mod feed;
 mod live;
 mod node_check;

@@ -516,7 +516,7 @@ impl Session {
     }
 
     /// Orders, prints what that did, and says where in the log it is.
-    async fn commit(&self, path: &str, body: &impl Serialize) -> Result<LogIndex, Failure> {
+    pub(crate) async fn commit(&self, path: &str, body: &impl Serialize) -> Result<LogIndex, Failure> {
         let committed: Committed = self.client.order(Method::POST, path, body).await?;
         self.print(&committed, render::committed)?;
         Ok(committed.index)

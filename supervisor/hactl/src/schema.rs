@@ -109,6 +109,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("provider delete", Answer("delete", "/v1/providers/{name}")),
     ("provider list", Answer("get", "/v1/providers")),
     ("spare add", Answer("post", "/v1/apply")),
+    ("spare drill", Answer("post", "/v1/nodes/{name}/drill")),
     ("spare list", Answer("get", "/v1/spares")),
     ("spare release", Answer("post", "/v1/nodes/{name}/release")),
     ("spare remove", Answer("delete", "/v1/nodes/{name}")),

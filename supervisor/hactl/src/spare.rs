@@ -25,6 +25,7 @@ impl Session {
                 self.show_or_watch(watch, "/v1/spares", screen).await
             }
             SpareVerb::Add(add) => self.add_spare(*add).await,
+            SpareVerb::Drill { name, reason, wait } => self.drill(&name, reason, wait.wait).await,
             SpareVerb::Remove(remove) => self.delete_node(remove).await,
             SpareVerb::Release(release) => self.release(release).await,
         }

@@ -45,7 +45,7 @@ impl Told {
 impl Session {
     /// Looks until it is done, has ended otherwise, or `limit` is over: after each event, and after `again` without one.
     /// Without a limit nobody asked to wait.
-    async fn wait(
+    pub(crate) async fn wait(
         &self,
         limit: Option<Duration>,
         again: Duration,

@@ -264,6 +264,7 @@ impl Facts<'_> {
         if let Some(mismatch) = record.mismatch() {
             what.push(format!("its hardware is not as declared: {mismatch}"));
         }
+        what.extend(record.failed_drill().map(|why| format!("drill failed: {why}")));
         let fence = self.view.nodes.get(name).and_then(|node| node.fence.as_ref()?.summary());
         if let Some(fence) = fence.filter(|_| record.maintenance.is_none()) {
             what.push(format!("{fence}; run `hactl node check {name}`"));

@@ -114,6 +114,7 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/nodes/{name}/cordon", post(change::cordon))
         .route("/v1/nodes/{name}/maintenance", post(change::maintenance))
         .route("/v1/nodes/{name}/drain", post(change::drain))
+        .route("/v1/nodes/{name}/drill", post(power::drill))
         .route("/v1/nodes/{name}/fence", post(change::fence))
         .route("/v1/nodes/{name}/confirm-off", post(change::confirm_off))
         .route("/v1/nodes/{name}/release", post(change::release))

@@ -49,6 +49,7 @@ use utoipa::OpenApi;
         power::look,
         power::switch,
         power::interrupt,
+        power::drill,
         change::evacuate,
         change::backup,
         change::delete_node,

@@ -92,6 +92,13 @@ pub(super) async fn interrupt(
     order.propose(|reason| Command::ByHand { node, hand: Hand::Interrupt, reason }).await
 }
 
+/// Drills a free spare: switches it on, waits until it answers, and switches it off. The result is the node's `record.drill`.
+#[utoipa::path(post, path = "/v1/nodes/{name}/drill", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(super) async fn drill(Path(name): Path<String>, order: Order) -> Result<Json<Committed>, Problem> {
+    let node = parse(&name)?;
+    order.propose(|reason| Command::Drill { node, reason }).await
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

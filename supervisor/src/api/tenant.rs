@@ -132,6 +132,7 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::ConfirmOff { .. }
         | Command::Release { .. }
         | Command::ByHand { .. }
+        | Command::Drill { .. }
         | Command::TookOver { .. }
         | Command::Lead { .. } => Err(not_for_tenants(caller)),
     }

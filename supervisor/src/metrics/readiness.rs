@@ -1,7 +1,7 @@
 //! Gauges that tell whether a failover would find its fence devices and spares in order.
 
 use super::{MetricsError, add, word};
-use policies::Coverage;
+use policies::{ClusterState, Coverage};
 use prometheus::{IntGauge, IntGaugeVec, Opts, Registry};
 
 pub(super) fn describe_fences(r: &Registry, coverage: &Coverage) -> Result<(), MetricsError> {
@@ -17,6 +17,15 @@ pub(super) fn describe_fences(r: &Registry, coverage: &Coverage) -> Result<(), M
         for finding in fence.findings() {
             faults.with_label_values(&[node.as_str(), &word(&finding.fault), impact]).set(1);
         }
+    }
+    Ok(())
+}
+
+pub(super) fn describe_drills(r: &Registry, state: &ClusterState) -> Result<(), MetricsError> {
+    let help = "1 if the spare failed its last drill and is still counted on; absent: never drilled.";
+    let failed = add(r, IntGaugeVec::new(Opts::new("ha_spare_drill_failed", help), &["node"]))?;
+    for (node, record) in state.nodes.iter().filter(|(_, record)| record.drill.is_some()) {
+        failed.with_label_values(&[node.as_str()]).set(i64::from(record.failed_drill().is_some()));
     }
     Ok(())
 }

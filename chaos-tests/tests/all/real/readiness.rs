@@ -86,7 +86,7 @@ async fn wrong_passwords_and_swapped_or_doubled_bmcs_are_reported_beforehand() {
     fails(member.hactl("node check node-1"), "Fix         apply the current user and password");
 
     apply(&|nodes| {
-        (nodes[0].fencing, nodes[1].fencing) = (nodes[1].fencing.clone(), nodes[0].fencing.clone())
+        (nodes[0].fencing, nodes[1].fencing) = (nodes[1].fencing.clone(), nodes[0].fencing.clone());
     })
     .unwrap();
     member.shows("status", "node/node-1: cannot be fenced: BMC belongs to another machine").await;
@@ -106,5 +106,16 @@ async fn wrong_passwords_and_swapped_or_doubled_bmcs_are_reported_beforehand() {
     assert!(said.contains("Identity    matches") && said.ends_with("node-2 can be fenced.\n"), "{said}");
     member.shows("status", "Nothing needs attention").await;
     assert_eq!(rack.status().machines[&node(1)].life, Life::Running);
+    rack.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_drilled_spare_is_off_and_covers_again() {
+    let (member, rack) = Member::with_rack().await;
+    fails(member.hactl("spare drill node-1"), "not a free spare");
+    let said = member.hactl("spare drill node-2 --wait=1m").unwrap();
+    assert!(said.contains("drill passed: answered"), "{said}");
+    assert_eq!(rack.status().machines[&node(2)].life, Life::Off);
+    member.shows("status", "each instance has a spare").await;
     rack.stop().await;
 }

@@ -46,6 +46,7 @@ pub enum Want {
     Finish(Pick),
     Stick(Pick, bool),
     Claim(Pick),
+    Drill(Pick, u8),
     Clean(Pick),
     CutAgain(Pick),
     Cleaned(Pick),
@@ -111,6 +112,7 @@ impl Want {
             57 => Want::ByHand(pa, b % 3),
             58 if d % 3 == 1 => Want::Claim(pa),
             58 => Want::Clean(pa),
+            59 if d % 3 == 1 => Want::Drill(pa, b),
             59 => Want::CutAgain(pa),
             _ if d % 3 == 1 => Want::Keep(pa),
             _ if d % 3 == 2 => Want::ResolveBackup(pa, c % 8),
@@ -389,6 +391,15 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
         Want::Place { plan: at, tried } => lead(Step::Place { plan: plan(at), tried: Millis(*tried) }),
         Want::Finish(at) => lead(Step::Finish { plan: plan(at), seen: "a heartbeat".to_owned() }),
         Want::Stick(at, on) => lead(Step::Stick { plan: plan(at), why: on.then(reason) }),
+        Want::Drill(at, which) => {
+            let step = |step| lead(Step::Drill { node: node(at), step });
+            match which % 4 {
+                0 => Command::Drill { node: node(at), reason: reason() },
+                1 => step(DrillStep::SwitchOn),
+                2 => step(DrillStep::SwitchOff(DrillResult::Passed(reason()))),
+                _ => step(DrillStep::End(DrillResult::Passed(reason()))),
+            }
+        }
         Want::Claim(at) => lead(Step::Claim { node: node(at) }),
         Want::Clean(at) => lead(Step::Clean { node: node(at) }),
         Want::CutAgain(at) => lead(Step::CutAgain { node: node(at) }),
@@ -520,6 +531,9 @@ fn nodes_and_instances_agree(state: &ClusterState) -> Result<(), String> {
             NodeState::Spare | NodeState::Quarantined { .. } | NodeState::Cleaning { .. } => true,
         };
         holds!(fits, "{name} is {} without a reason", record.state);
+        let is_taken = matches!(record.state, NodeState::Active { .. } | NodeState::Reserved { .. });
+        let is_drilled = record.drill.as_ref().is_some_and(|drill| drill.ended().is_none());
+        holds!(!(is_taken && is_drilled), "{name} was taken during its drill");
     }
     Ok(())
 }

@@ -115,6 +115,7 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     let none = vec!["none: it cannot be fenced by power".to_owned()];
     sheet.lines("Fencing", if levels.is_empty() { none } else { levels });
     sheet.lines("Fence check", detail.view.fence.iter().map(|it| super::fence::readiness(it, screen)));
+    sheet.lines("Drill", record.drill.iter().map(|it| format!("{}, {}", screen.at(it.order.at), it.stage)));
     sheet.lines("Ports", described.ports.iter().map(|port| format!("{} at {}", port.port, port.provider)));
     sheet.lines("Checked", detail.checks.iter().map(|checked| super::checked(checked, screen)));
     sheet.line("Initiator", or_dash(described.initiator.clone()));

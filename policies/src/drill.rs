@@ -1,0 +1,156 @@
+//! Drills in the replicated state: a free spare is switched on, heard, and switched off. `planner/drill.rs` proposes the steps.
+//!
+//! Its power commands are intents like those ordered by hand. R5 holds in two parts: nothing can take a spare while its drill
+//! runs, and a failover that takes it afterwards waits until the drill's power-off has drained.
+
+use crate::apply::{Story, node_key, not_there, wrong_state};
+use crate::command::{DrillResult, DrillStep, Hand, Rejected};
+use crate::plan::{Intent, Verdict};
+use crate::state::*;
+use std::fmt;
+use vocabulary::words::*;
+
+impl NodeRecord {
+    /// The drill that has not ended.
+    pub(crate) fn drilling(&self) -> Option<&Drill> {
+        self.drill.as_deref().filter(|drill| drill.ended().is_none())
+    }
+
+    /// Refuses whatever would cross a running drill.
+    pub(crate) fn no_drill(&self) -> Result<(), Rejected> {
+        let Some(_) = self.drilling() else { return Ok(()) };
+        let why = "a drill is running; wait for it, or stop it with `hactl node cordon`".to_owned();
+        Err(Rejected::InUse { what: node_key(&self.node.name), why })
+    }
+
+    /// Why its last drill failed, as long as it is a spare that is counted on.
+    pub fn failed_drill(&self) -> Option<&str> {
+        let (DrillResult::Failed(why), _) = self.drill.as_ref()?.ended()? else { return None };
+        (self.state == NodeState::Spare && !self.cordoned && self.maintenance.is_none()).then_some(why)
+    }
+
+    /// The power commands of the running drill, oldest first.
+    pub(crate) fn drill_intents(&self) -> impl DoubleEndedIterator<Item = &Intent> {
+        self.ordered().filter(|intent| self.drilling().is_some_and(|drill| intent.token > drill.id))
+    }
+
+    /// Why no drill can begin.
+    pub(crate) fn undrillable(&self) -> Option<&'static str> {
+        let unheard = self.node.agent_key.is_none() && self.node.probe.is_empty();
+        let reasons = [
+            (
+                self.state != NodeState::Spare || self.fence_order.is_some(),
+                "it is not a free spare; see `hactl spare list`",
+            ),
+            // After its instance was deleted, a cordoned node may still have the volumes.
+            (self.cordoned, "it is cordoned; uncordon it first"),
+            (self.maintenance.is_some(), "it is in maintenance; end that first"),
+            (self.is_ordered(), "a power command is under way; try again when it has ended"),
+            (self.node.fencing.is_empty(), "it has no fence device to switch it on; describe one"),
+            (
+                self.cloud().is_some(),
+                "a power-off would leave it in Ironic's maintenance; use `hactl node check`",
+            ),
+            (unheard, "nothing would show that it started; give it an `agent_key` or a `probe`"),
+        ];
+        reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
+    }
+}
+
+impl Drill {
+    pub fn ended(&self) -> Option<(&DrillResult, Wall)> {
+        let DrillStage::Ended { result, at } = &self.stage else { return None };
+        Some((result, *at))
+    }
+}
+
+impl ClusterState {
+    /// `policy` gives the time that the spare has to start; `None`: the spare's own.
+    pub(crate) fn order_drill(
+        &mut self,
+        story: &mut Story,
+        node: &NodeId,
+        order: Order,
+        policy: Option<&PolicyId>,
+    ) -> Result<(), Rejected> {
+        self.no_plan_about(node)?;
+        let policy = policy.map_or(self.policy_of_node(node), |name| self.policies.get_key_value(name));
+        let (_, policy) = policy.ok_or_else(|| not_there("policy for a drill of", node))?;
+        let start_max = policy.policy.takeover.start_deadline;
+        let record = self.node_mut(node)?;
+        record.no_drill()?;
+        if let Some(why) = record.undrillable() {
+            return Err(Rejected::BadValue {
+                what: node_key(node),
+                why: format!("cannot be drilled: {why}"),
+            });
+        }
+        story.tell(&[node_key(node)], format!("{} ordered a drill of {node}: {}", order.by, order.reason));
+        record.drill =
+            Some(Box::new(Drill { id: story.index, order, start_max, stage: DrillStage::Ordered }));
+        Ok(())
+    }
+
+    pub(crate) fn drill_step(
+        &mut self,
+        story: &mut Story,
+        leader: LeaderEpoch,
+        node: &NodeId,
+        step: &DrillStep,
+    ) -> Result<(), Rejected> {
+        let record = self.node(node)?;
+        let (stage, hand) = match (step, record.drilling().map(|drill| &drill.stage)) {
+            (DrillStep::Schedule(_), _) if !self.armed.armed => return Err(Rejected::NotArmed),
+            (DrillStep::Schedule(policy), _) => {
+                let order = Order::new("the cluster", &format!("due under policy {policy}"), story.at);
+                return self.order_drill(story, node, order, Some(policy));
+            }
+            (DrillStep::SwitchOn, Some(DrillStage::Ordered)) => (DrillStage::Starting, Some(Hand::PowerOn)),
+            (DrillStep::SwitchOff(result), Some(DrillStage::Starting | DrillStage::Stopping(_))) => {
+                (DrillStage::Stopping(result.clone()), Some(Hand::PowerOff))
+            }
+            (DrillStep::End(result), Some(_)) if !record.is_ordered() => {
+                (DrillStage::Ended { result: result.clone(), at: story.at }, None)
+            }
+            (_, _) => return Err(wrong_state(record, "at this step of a drill")),
+        };
+        let is_free = self.is_free_for_drill(record);
+        let record = self.node_mut(node)?;
+        match hand.map(|hand| hand.action(node)) {
+            Some(_) if !is_free => return Err(wrong_state(record, "a free spare")),
+            Some(action) => {
+                let text = format!("drill of {node}: {action} ({})", story.index);
+                record.begin(story, leader, Order::new("the cluster", "drill", story.at), action, text)?;
+            }
+            None => story.tell(&[node_key(node)], format!("drill of {node} {stage}")),
+        }
+        if is_free && matches!(step, DrillStep::End(DrillResult::Passed(_))) {
+            // It works and it is off, whatever was believed of it.
+            record.verdict = Verdict::Unknown;
+        }
+        if let Some(drill) = &mut record.drill {
+            drill.stage = stage;
+        }
+        Ok(())
+    }
+
+    /// False once an operator has fenced the spare or put it into maintenance: the drill switches it no more.
+    pub(crate) fn is_free_for_drill(&self, record: &NodeRecord) -> bool {
+        record.state == NodeState::Spare
+            && record.maintenance.is_none()
+            && self.plan_of_node(&record.node.name).is_none()
+    }
+}
+
+impl fmt::Display for DrillStage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            DrillStage::Ordered => write!(f, "checking that the spare is off"),
+            DrillStage::Starting => write!(f, "waiting for the spare to start"),
+            DrillStage::Stopping(_) => write!(f, "switching the spare off"),
+            DrillStage::Ended { result: DrillResult::Passed(how), .. } => write!(f, "passed: {how}"),
+            DrillStage::Ended { result: DrillResult::Failed(why), .. } => write!(f, "failed: {why}"),
+            DrillStage::Ended { result: DrillResult::Aborted(why), .. } => write!(f, "aborted: {why}"),
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! `hactl spare drill`: orders a drill and follows it. The leader runs it, so it goes on if `hactl` is stopped.
+
+use crate::progress::Progress;
+use crate::run::{Done, Session, segment};
+use crate::wait::LOOK_AGAIN;
+use policies::{Drill, DrillResult, LogIndex};
+use std::time::Duration;
+use supervisor::api::Reason;
+use supervisor::api::answers::NodeDetail;
+
+/// Without `--wait`. A drill ends by itself; this only bounds the wait for a cluster that has lost its leader.
+const WAIT_MAX: Duration = Duration::from_secs(3600);
+
+impl Session {
+    pub(crate) async fn drill(&self, name: &str, reason: String, limit: Option<Duration>) -> Done {
+        let path = format!("/v1/nodes/{}", segment(name));
+        let id = self.commit(&format!("{path}/drill"), &Reason { reason }).await?;
+        let look =
+            async || Ok(progress(id, self.client.get::<NodeDetail>(&path).await?.record.drill.as_deref()));
+        self.wait(limit.or(Some(WAIT_MAX)), LOOK_AGAIN, look).await
+    }
+}
+
+fn progress(id: LogIndex, drill: Option<&Drill>) -> Progress {
+    let Some(drill) = drill.filter(|drill| drill.id == id) else {
+        return Progress::Ended(vec![], "the drill is over; `hactl events` has its result".to_owned());
+    };
+    match drill.ended() {
+        None => Progress::UnderWay(vec![drill.stage.to_string()]),
+        Some((DrillResult::Passed(_), _)) => Progress::Done(vec![format!("drill {}", drill.stage)]),
+        Some((DrillResult::Failed(_) | DrillResult::Aborted(_), _)) => {
+            Progress::Ended(vec![], format!("drill {}", drill.stage))
+        }
+    }
+}
