@@ -66,6 +66,11 @@ pub trait Rig {
     fn has_owner(&self) -> bool {
         false
     }
+
+    /// True for fence agents: they know no identity, only on and off, and fail without saying how far they came.
+    fn runs_agents(&self) -> bool {
+        false
+    }
 }
 
 /// A permit that allows a number of checks and then says that the lease ended.
@@ -106,6 +111,8 @@ enum Want {
     WrongIdentity,
     LeaseEnded,
     Accepted,
+    Failed,
+    NotConfigured,
 }
 
 struct Case {
@@ -209,8 +216,10 @@ pub async fn check(rig: &impl Rig) -> Result<(), String> {
 
 /// What is wrong with a row, if anything is.
 async fn broken(rig: &impl Rig, case: Case) -> Option<String> {
-    let Case { act, mood, checks, want, commanded } = case;
-    let expected = Identity { guid: Some(GUID.to_owned()), ..Identity::default() };
+    let Case { act, mood, checks, want, commanded } =
+        if rig.runs_agents() { for_agents(case)? } else { case };
+    let guid = (!rig.runs_agents()).then(|| GUID.to_owned());
+    let expected = Identity { guid, ..Identity::default() };
     let (driver, commands) = rig.device(mood).await;
     let (want, commanded) = match (act, mood, rig.has_owner()) {
         (Act::Off, Mood::AlreadyOff, true) => (Want::Off, true),
@@ -228,6 +237,19 @@ async fn broken(rig: &impl Rig, case: Case) -> Option<String> {
     })
 }
 
+/// The row as it holds for fence agents, if it does.
+fn for_agents(case: Case) -> Option<Case> {
+    match (case.act, case.mood, case.checks) {
+        (_, Mood::OtherIdentity | Mood::NoIdentity, _) => None,
+        (Act::Off, Mood::Refuses, _) => Some(Case { want: Want::Failed, ..case }),
+        (Act::On | Act::Off, _, _) => Some(case),
+        (Act::SoftOff | Act::Interrupt, Mood::Obeys, ENDLESS) => {
+            Some(Case { want: Want::NotConfigured, commanded: false, ..case })
+        }
+        (Act::SoftOff | Act::Interrupt, _, _) => None,
+    }
+}
+
 fn fits(want: Want, outcome: &Outcome) -> bool {
     match want {
         Want::AlreadyOff => matches!(outcome, Outcome::Done(Seen::OffTwice { already: true, .. })),
@@ -238,6 +260,8 @@ fn fits(want: Want, outcome: &Outcome) -> bool {
         Want::DeviceRefused => matches!(outcome, Outcome::Refused(Refusal::DeviceRefused(_))),
         Want::WrongIdentity => matches!(outcome, Outcome::Refused(Refusal::WrongIdentity { .. })),
         Want::LeaseEnded => matches!(outcome, Outcome::Refused(Refusal::LeaseEnded)),
+        Want::Failed => matches!(outcome, Outcome::Unknown(Doubt::Failed { .. })),
+        Want::NotConfigured => matches!(outcome, Outcome::Refused(Refusal::NotConfigured(_))),
         Want::Accepted => *outcome == Outcome::Done(Seen::Accepted),
     }
 }

@@ -6,6 +6,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+pub mod agent;
 mod backoff;
 pub mod check;
 pub mod console;

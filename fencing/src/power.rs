@@ -7,7 +7,7 @@
 use crate::backoff::Urgency;
 use crate::check::Access;
 use crate::console::Console;
-use crate::{ipmi, ironic, redfish};
+use crate::{agent, ipmi, ironic, redfish};
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,6 +83,14 @@ pub trait PowerDriver: Send + Sync {
         (waited / LOOK_FRACTION).clamp(waited.clamp(LOOK_PAUSE_FIRST, LOOK_PAUSE), LOOK_PAUSE_MAX)
     }
 
+    /// Reads the power of each outlet, in the order of the description. A BMC is one.
+    ///
+    /// # Errors
+    /// [`DriverError`] unless all were read by the deadline.
+    fn outlets(&self, deadline: Instant) -> impl Future<Output = Result<Vec<Power>, DriverError>> + Send {
+        async move { Ok(vec![self.look(deadline).await?.power]) }
+    }
+
     /// Asks the device to do it. `Ok` means that the device accepted, nothing more. The permit is checked right
     /// before each write to the device, after the last await.
     ///
@@ -135,7 +143,7 @@ pub trait PowerDriver: Send + Sync {
 
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
-    /// The permit said no before anything was sent.
+    /// The permit, or a check of the description, said no before anything was sent.
     #[error("not sent: {0}")]
     NotPermitted(Refusal),
     /// The device could not be asked. The request itself was not sent, or it changes nothing.
@@ -209,6 +217,7 @@ impl From<DriverError> for Refusal {
 pub enum Driver {
     Bmc(Arc<Bmc>),
     Ironic(ironic::Ironic),
+    Agent(agent::Outlets),
 }
 
 pub enum Bmc {
@@ -236,7 +245,7 @@ impl Bmc {
                 let driver = settings.and_then(|it| redfish::Redfish::new(it.with_boot_device(*boot_device)));
                 driver.map(Bmc::Redfish).map_err(|wrong| Refusal::NotConfigured(wrong.to_string()))
             }
-            FenceDevice::Ironic { .. } => {
+            FenceDevice::Ironic { .. } | FenceDevice::Agent { .. } => {
                 Err(Refusal::NotConfigured(format!("{} is no BMC", device.place())))
             }
         }
@@ -328,15 +337,24 @@ impl Driver {
         match self {
             Driver::Bmc(bmc) => Some(bmc),
             Driver::Ironic(ironic) => ironic.bmc(),
+            Driver::Agent(_) => None,
         }
     }
 }
 
 impl PowerDriver for Driver {
+    async fn outlets(&self, deadline: Instant) -> Result<Vec<Power>, DriverError> {
+        match self {
+            Driver::Agent(outlets) => outlets.outlets(deadline).await,
+            Driver::Bmc(_) | Driver::Ironic(_) => Ok(vec![self.look(deadline).await?.power]),
+        }
+    }
+
     async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
         match self {
             Driver::Bmc(bmc) => bmc.look(deadline).await,
             Driver::Ironic(ironic) => ironic.look(deadline).await,
+            Driver::Agent(outlets) => outlets.look(deadline).await,
         }
     }
 
@@ -344,6 +362,7 @@ impl PowerDriver for Driver {
         match self {
             Driver::Bmc(bmc) => bmc.look_max(),
             Driver::Ironic(ironic) => ironic.look_max(),
+            Driver::Agent(outlets) => outlets.look_max(),
         }
     }
 
@@ -351,6 +370,7 @@ impl PowerDriver for Driver {
         match self {
             Driver::Bmc(bmc) => bmc.act_max(),
             Driver::Ironic(ironic) => ironic.act_max(),
+            Driver::Agent(outlets) => outlets.act_max(),
         }
     }
 
@@ -358,6 +378,7 @@ impl PowerDriver for Driver {
         match self {
             Driver::Bmc(bmc) => bmc.pause(waited),
             Driver::Ironic(ironic) => ironic.pause(waited),
+            Driver::Agent(outlets) => outlets.pause(waited),
         }
     }
 
@@ -365,6 +386,7 @@ impl PowerDriver for Driver {
         match self {
             Driver::Bmc(bmc) => bmc.act(act, permit, deadline).await,
             Driver::Ironic(ironic) => ironic.act(act, permit, deadline).await,
+            Driver::Agent(outlets) => outlets.act(act, permit, deadline).await,
         }
     }
 
@@ -386,6 +408,7 @@ impl PowerDriver for Driver {
         match self {
             Driver::Bmc(bmc) => bmc.access(deadline).await,
             Driver::Ironic(ironic) => ironic.access(deadline).await,
+            Driver::Agent(outlets) => outlets.access(deadline).await,
         }
     }
 

@@ -217,6 +217,11 @@ impl ClusterState {
             Step::Claim { node } => self.claim(story, leader, node)?,
             Step::Clean { node } => self.clean(story, leader, node)?,
             Step::Discover { node, found } => self.discover(story, node, found)?,
+            Step::Wired { node, level, device, wiring } => {
+                if let Some(news) = self.wired(node, *level, device, *wiring, story.at)? {
+                    story.tell(&[node_key(node)], news);
+                }
+            }
         }
         Ok(())
     }

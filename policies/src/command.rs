@@ -6,7 +6,7 @@ use crate::policy::{Acting, Backups, BadPolicy, Brakes, Detection, Fencing, Poli
 use crate::waiting::Waiting;
 use serde::{Deserialize, Serialize};
 use vocabulary::words::*;
-use vocabulary::{Action, Capabilities, Instance, Level, Node, Outcome, Provider};
+use vocabulary::{Action, Capabilities, FenceDevice, Instance, Level, Node, Outcome, Provider, Wiring};
 
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -288,6 +288,8 @@ pub enum Step {
     Drill { node: NodeId, step: DrillStep },
     /// The agent of a node found other hardware than is recorded.
     Discover { node: NodeId, found: Box<Capabilities> },
+    /// What the outlets of this fencing level, described as `device`, read while the node was heard.
+    Wired { node: NodeId, level: usize, device: Box<FenceDevice>, wiring: Wiring },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -34,6 +34,7 @@ impl NodeRecord {
             confirmed_off: None,
             by_hand: vec![],
             found: None,
+            wirings: vec![],
             drill: None,
         }
     }
@@ -119,6 +120,7 @@ impl ClusterState {
                 // Its addresses may be new: what we saw under the old ones counts no longer.
                 record.verdict = Verdict::Unknown;
             }
+            record.wirings = record.wirings_for(node);
             record.node = Arc::new(node.clone());
             return Ok(false);
         }
@@ -268,6 +270,9 @@ impl ClusterState {
             for port in &record.node.ports {
                 claim(format!("switch port {} of {}", port.port, port.provider), who.clone())?;
             }
+            for outlet in record.node.fencing.iter().flat_map(FenceDevice::agents) {
+                claim(format!("outlet {}", outlet.place()), who.clone())?;
+            }
             let devices = record.node.fencing.iter().flat_map(|device| [Some(device), device.bmc()]);
             for device in devices.flatten() {
                 claim(format!("BMC {}", device.place()), who.clone())?;
@@ -323,7 +328,9 @@ pub(crate) fn check_node(node: &Node) -> Result<(), Rejected> {
     if let Some(why) = node.fencing.iter().find_map(|device| device.check().err()) {
         return bad(why);
     }
-    if node.identity.guid.is_some() && fencing.iter().any(|device| device.bmc().is_none()) {
+    if node.identity.guid.is_some()
+        && fencing.iter().any(|device| device.bmc().is_none() && !device.is_agent())
+    {
         let why = "Ironic does not tell the guid: give `bmc` beside its `node`, or leave the guid out";
         return bad(why.to_owned());
     }

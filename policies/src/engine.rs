@@ -2,6 +2,7 @@
 //! Owns the member's copy of the committed state and everything it believes. Never does anything itself.
 
 mod learn;
+mod outlets;
 
 use crate::command::{Command, Object, Proposal, Step};
 use crate::doubt::{MassSilence, Tally};
@@ -16,6 +17,7 @@ use crate::sights::Sights;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use crate::waiting::{Subject, Waiting};
 use crate::watch::{Change, Limits};
+use crate::wiring::rounds::Rounds;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
@@ -64,6 +66,8 @@ pub enum Input {
         /// Time since the BMC was asked: the reading may be that old.
         took: Millis,
     },
+    /// The answer to [`Output::ReadOutlets`]; `None`: not all of them could be read.
+    OutletsRead { ticket: u64, outlets: Option<Vec<Power>>, took: Millis },
     /// A provider was asked beforehand for what a failover will need.
     Checked {
         check: Check,
@@ -115,6 +119,8 @@ pub enum Output {
     },
     /// Read the node's power.
     ReadPower { node: NodeId },
+    /// Read each outlet of this fencing level, which is of the driver `agent`. Must be answered.
+    ReadOutlets { node: NodeId, level: usize, ticket: u64 },
     /// Ask a provider for what a failover will need. Changes nothing, and nothing waits for it.
     Check(Check),
     /// Try the node's fence devices without switching anything.
@@ -160,6 +166,7 @@ pub struct Engine {
     mass_silence: MassSilence,
     watched: BTreeMap<NodeId, Watched>,
     proposals: Proposals,
+    outlets: Rounds,
     power_due: BTreeMap<NodeId, Mono>,
     waiting: BTreeMap<Subject, Vec<Waiting>>,
 }
@@ -181,6 +188,7 @@ impl Engine {
             mass_silence: MassSilence::default(),
             watched: BTreeMap::new(),
             proposals: Proposals::default(),
+            outlets: Rounds::default(),
             power_due: BTreeMap::new(),
             waiting: BTreeMap::new(),
         }
@@ -202,13 +210,14 @@ impl Engine {
         if matches!(input, Input::Applied { .. } | Input::Installed(_) | Input::Changed { .. }) {
             self.tally = None;
         }
-        self.take(now.mono, input, &mut outputs);
+        self.take(now, input, &mut outputs);
         self.report(now.mono, &mut outputs);
+        self.tend_outlets(now, &mut outputs);
         self.lead(now, &mut outputs);
         outputs
     }
 
-    fn take(&mut self, now: Mono, input: Input, outputs: &mut Vec<Output>) {
+    fn take(&mut self, clocks @ Now { mono: now, .. }: Now, input: Input, outputs: &mut Vec<Output>) {
         match input {
             Input::Tick => {
                 self.proposals.tick(now);
@@ -260,7 +269,7 @@ impl Engine {
             }
             Input::Checked { check, finding } => self.memory.checks.answered(&check, finding, now),
             Input::FenceCheckOrdered { node } => self.memory.fences.order(&node),
-            Input::FenceChecked { node, levels } => self.memory.fences.answered(&node, levels, now),
+            Input::FenceChecked { node, levels } => self.fence_checked(clocks, &node, levels),
             Input::Found { node, found } => {
                 let known = self.state.nodes.get(&node).map(|record| record.found.as_ref());
                 if known == Some(Some(&found)) {
@@ -275,7 +284,10 @@ impl Engine {
                     self.memory.take_report(report, self.me, self.boot, now);
                 }
             }
-            Input::Ended { token, outcome } => self.ended(now, token, outcome),
+            Input::OutletsRead { ticket, outlets, took } => {
+                self.outlets_read(clocks, ticket, outlets.as_deref(), took)
+            }
+            Input::Ended { token, outcome } => self.gate(now, token, outcome),
             Input::Answered { ticket, index } => {
                 self.proposals.answered(ticket, index, self.state.applied, now);
             }
@@ -291,7 +303,7 @@ impl Engine {
     }
 
     fn read_power(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
-        if let Some(record) = self.state.nodes.get(node).filter(|record| !record.node.fencing.is_empty()) {
+        if let Some(record) = self.state.nodes.get(node).filter(|record| is_polled(record)) {
             let pause = if record.must_stay_off() { POWER_POLL_UNISOLATED } else { POWER_POLL };
             self.power_due.insert(node.clone(), now + pause);
             outputs.push(Output::ReadPower { node: node.clone() });
@@ -432,8 +444,7 @@ impl Engine {
 
     fn poll_power(&mut self, now: Mono, outputs: &mut Vec<Output>) {
         let is_due = |node: &NodeId| self.power_due.get(node).is_none_or(|due| now >= *due);
-        let nodes =
-            self.state.nodes.iter().filter(|(node, record)| !record.node.fencing.is_empty() && is_due(node));
+        let nodes = self.state.nodes.iter().filter(|(node, record)| is_polled(record) && is_due(node));
         let nodes: Vec<NodeId> = nodes.map(|(node, _)| node.clone()).collect();
         for node in nodes {
             self.read_power(&node, now, outputs);
@@ -550,6 +561,11 @@ impl Engine {
     pub(crate) fn me(&self) -> MemberId {
         self.me
     }
+}
+
+/// Outlets are read at their own pace (`outlets.rs`), which is too slow where only power keeps a node from writing.
+fn is_polled(record: &NodeRecord) -> bool {
+    record.node.fencing.first().is_some_and(|device| !device.is_agent() || record.must_stay_off())
 }
 
 /// Orders whose time is over, by this clock. It is the wall clock, for people mean six o'clock: one that is wrong by an hour

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use vocabulary::words::*;
-use vocabulary::{DeviceCheck, FenceFault, FenceFinding, Finding, Node, guid_orders};
+use vocabulary::{DeviceCheck, FenceDevice, FenceFault, FenceFinding, Finding, Node, guid_orders};
 
 /// Mean time between checks. Lower: more logins in the BMC's audit log. Higher: a change that the power poll cannot see, such as
 /// a new password behind an open session, is found later.
@@ -19,6 +19,8 @@ const CHECK_EVERY: Millis = Millis(300_000);
 const CHECK_AGAIN: Millis = Millis(30_000);
 /// Checks at the same time. Lower: dead BMCs hold up the others. Higher: a new leader has a burst of handshakes to compute.
 const IN_FLIGHT_MAX: usize = 32;
+/// The same for nodes with fence agents, each of which is a Python process.
+const AGENTS_IN_FLIGHT_MAX: usize = 2;
 /// Shortest time between two comparisons of all nodes' results.
 const COMPARE_EVERY: Millis = Millis(250);
 /// Firmware defaults that many machines share: unset (DSP0134 7.2.1), and AMI's.
@@ -63,7 +65,7 @@ fn blocker(levels: &[DeviceCheck]) -> Option<FenceFault> {
 /// Why a spare could not be started, which is done at its first level. If the power was not read, the power poll decides: it
 /// is more recent.
 pub(crate) fn start_blocker(levels: &[DeviceCheck]) -> Option<FenceFault> {
-    let lasts = [FenceFault::Identity, FenceFault::Permission, FenceFault::SharedAddress];
+    let lasts = [FenceFault::Wiring, FenceFault::Identity, FenceFault::Permission, FenceFault::SharedAddress];
     levels.first().filter(|level| level.power.is_some())?.blocker().filter(|fault| lasts.contains(fault))
 }
 
@@ -106,6 +108,12 @@ struct Entry {
     answer: (Vec<DeviceCheck>, Mono),
     /// The same with what the comparison with other nodes found.
     levels: Arc<[DeviceCheck]>,
+}
+
+impl Entry {
+    fn has_agents(&self) -> bool {
+        self.node.fencing.iter().any(FenceDevice::is_agent)
+    }
 }
 
 /// How far a check is that somebody waits for.
@@ -159,6 +167,12 @@ impl FenceChecks {
         let mut due = vec![];
         while self.in_flight.len() < IN_FLIGHT_MAX && self.queue.first().is_some_and(|(at, _)| *at <= now) {
             let Some((_, node)) = self.queue.pop_first() else { break };
+            let has_agents = |node: &&NodeId| self.nodes.get(*node).is_some_and(Entry::has_agents);
+            if has_agents(&&node) && self.in_flight.iter().filter(has_agents).count() >= AGENTS_IN_FLIGHT_MAX
+            {
+                self.schedule(&node, now + COMPARE_EVERY);
+                continue;
+            }
             let Some(entry) = self.nodes.get_mut(&node) else { continue };
             let by_operator = entry.turn == Turn::Wanted { by_operator: true };
             // A failover has the BMC to itself.
@@ -187,8 +201,10 @@ impl FenceChecks {
             self.compare_at.get_or_insert(now + COMPARE_EVERY);
         }
         let is_fine = levels.iter().all(|level| level.findings.is_empty());
+        // Fence agents keep no pause after a wrong password, for they cannot tell one. So only one check comes early.
+        let rests = is_fine || entry.has_agents() && entry.answer.0 == levels;
         entry.answer = (levels, now);
-        self.schedule(node, now + if is_fine { spread(node.as_str(), CHECK_EVERY) } else { CHECK_AGAIN });
+        self.schedule(node, now + if rests { spread(node.as_str(), CHECK_EVERY) } else { CHECK_AGAIN });
     }
 
     /// Finds nodes whose devices lead to one machine, and publishes the results.

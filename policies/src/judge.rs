@@ -101,6 +101,8 @@ pub(crate) fn judge(record: &NodeRecord, rules: &Detection, memory: &Memory, now
     let needed = rules.members_min.unwrap_or(memory.majority());
     // What a database says of its power is no evidence.
     let power = memory.power(node).filter(|_| !record.node.is_power_hearsay());
+    let power =
+        power.filter(|power| *power == Power::On || record.is_off_evidence(memory.is_heard(node, now)));
     let mut evidence = Evidence { power, needed, ..Evidence::default() };
     let (mut dead, mut limps, mut lives, mut unclear) = (0, 0, 0, 0);
     let mut domains = BTreeSet::new();

@@ -7,7 +7,7 @@
 use crate::command::{Command, Documents, Step};
 use crate::policy::Policy;
 use crate::state::ClusterState;
-use vocabulary::{Doubt, Level, LogIndex, Millis, Outcome, Seen};
+use vocabulary::{Doubt, FenceDevice, Level, LogIndex, Millis, Outcome, Seen};
 
 impl Command {
     /// The lowest level at which this may be proposed.
@@ -52,6 +52,7 @@ impl Step {
     fn needs(&self) -> Level {
         match self {
             Step::Resolve { outcome: Outcome::Done(Seen::Asked(_)), .. } => Level::PROOFS,
+            Step::Wired { .. } => Level::PROOFS,
             Step::Drill { .. } => Level::PROOFS,
             Step::Raise { .. }
             | Step::Judge { .. }
@@ -77,7 +78,13 @@ impl Step {
 impl Documents {
     /// The lowest level that has every key and value of these documents.
     fn needs(&self) -> Level {
-        Level::FIRST
+        let has_agents = self
+            .nodes
+            .iter()
+            .flat_map(|node| &node.fencing)
+            .any(|device| device.is_agent() || device.bmc().is_some_and(FenceDevice::is_agent))
+            || self.providers.iter().any(|provider| provider.kind.agent().is_some());
+        if has_agents { Level::PROOFS } else { Level::FIRST }
     }
 }
 

@@ -58,6 +58,7 @@ pub mod view;
 pub mod waiting;
 pub mod watch;
 pub mod window;
+mod wiring;
 
 pub use applies::Applies;
 pub use command::*;

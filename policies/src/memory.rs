@@ -216,6 +216,12 @@ impl Memory {
         Presence { power, waits_hot, fence_fault: start_blocker(self.fences.levels(node)) }
     }
 
+    /// True if some member's fresh report says that the node is alive.
+    pub(crate) fn is_heard(&self, node: &NodeId, now: Mono) -> bool {
+        let mut fresh = self.reports.values().filter(|(_, at)| now.since(*at) <= REPORT_AGE_MAX);
+        fresh.any(|(report, _)| matches!(report.sights.get(node), Some(Sight::Alive { .. })))
+    }
+
     /// True once no copy of this intent's effect can still take effect: it has ended, or its leader has lost the
     /// right to send, longer ago than `effect_max` of its device class (R5). Even an effect that was seen done, or that
     /// the device refused, may have a late duplicate on the way.

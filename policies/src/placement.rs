@@ -173,7 +173,12 @@ pub(crate) fn unlike(
     providers: &BTreeMap<ProviderId, Provider>,
 ) -> Option<String> {
     networks.iter().zip(ports).find_map(|(network, port)| {
-        let is_clouds = matches!(providers.get(&port.provider)?.kind, ProviderKind::Openstack { .. });
+        let kind = &providers.get(&port.provider)?.kind;
+        if let (ProviderKind::Agent(switch), Network::Vlans(vlans)) = (kind, network) {
+            let why = switch.cannot_carry(vlans.vlan, &vlans.tagged)?;
+            return Some(format!("port {} at {} {why}", port.port, port.provider));
+        }
+        let is_clouds = matches!(kind, ProviderKind::Openstack { .. });
         let why = match (network, is_clouds) {
             (Network::Vlans(_), false) | (Network::Vif(_), true) => return None,
             (Network::Vlans(_), true) => "is a cloud's, which gives it a `vif`, no VLAN",

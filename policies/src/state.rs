@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use vocabulary::words::*;
-use vocabulary::{Action, Capabilities, Instance, Level, Node, Provider};
+use vocabulary::{Action, Capabilities, Instance, Level, Node, Provider, Wiring};
 
 /// Finished plans that are kept for `hactl failover list`; older ones are only in the history.
 pub const PLANS_KEPT_MAX: usize = 500;
@@ -126,6 +126,9 @@ pub struct NodeRecord {
     /// The hardware that its agent found last; `None`: no agent has told yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<Box<Capabilities>>,
+    /// By fencing level; matters only for the driver `agent`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub wirings: Vec<Wiring>,
     /// Its running or last drill.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill: Option<Box<Drill>>,

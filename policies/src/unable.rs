@@ -54,7 +54,7 @@ impl Unable {
 /// Why there can be no volumes at all at a provider of this kind.
 fn no_storage(provider: &Provider) -> Option<&'static str> {
     match &provider.kind {
-        ProviderKind::Ovsdb { .. } => Some("a switch has no volumes"),
+        ProviderKind::Ovsdb { .. } | ProviderKind::Agent(_) => Some("a switch has no volumes"),
         ProviderKind::Boot { .. } => Some("the boot service has no volumes"),
         ProviderKind::Rack { .. }
         | ProviderKind::Exec { .. }

@@ -6,6 +6,7 @@
 //! when the wished-for state was read back, as refused only when it certainly did not happen, and else as unknown.
 //! What it never does: it decides nothing, retries no change on its own, and undoes nothing.
 
+pub mod agent;
 pub mod boot;
 mod carry_out;
 mod check;
@@ -57,6 +58,8 @@ pub enum Backend {
     Rack(rack::Rack),
     /// A switch with an OVSDB database.
     Ovsdb(ovsdb::Ovsdb),
+    /// A switch behind a fence agent.
+    Agent(agent::Ports),
     /// The members' own boot service.
     Boot(boot::Boot),
     /// A site's own program.
@@ -227,6 +230,9 @@ impl Backend {
     /// [`ProviderError::Configuration`] if the address or the secret cannot be used.
     pub fn from_config(kind: &ProviderKind, secret: &[u8], us: Us<'_>) -> Result<Self, ProviderError> {
         match kind {
+            ProviderKind::Agent(_) => Err(ProviderError::Configuration(
+                "a fence agent has several secrets; use `Ports::new`".to_owned(),
+            )),
             ProviderKind::Rack { url, token: _ } => Ok(Backend::Rack(rack::Rack::new(url, secret)?)),
             ProviderKind::Ovsdb { url, park_vlan, tls } => {
                 let settings = ovsdb::Settings {
@@ -259,6 +265,7 @@ impl Provider for Backend {
     async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
         match self {
             Backend::Rack(rack) => rack.look(wish, deadline).await,
+            Backend::Agent(ports) => ports.look(wish, deadline).await,
             Backend::Ovsdb(ovsdb) => ovsdb.look(wish, deadline).await,
             Backend::Boot(boot) => boot.look(wish, deadline).await,
             Backend::Exec(exec) => exec.look(wish, deadline).await,
@@ -279,6 +286,7 @@ impl Provider for Backend {
     ) -> Result<Finding, ProviderError> {
         match self {
             Backend::Rack(rack) => rack.check(check, described, deadline).await,
+            Backend::Agent(ports) => ports.check(check, deadline).await,
             Backend::Ovsdb(ovsdb) => ovsdb.check(check, deadline).await,
             Backend::Boot(boot) => boot.check(check, deadline).await,
             Backend::Exec(exec) => exec.check(check, described, deadline).await,
@@ -294,6 +302,7 @@ impl Provider for Backend {
             | Backend::Ovsdb(_)
             | Backend::Boot(_)
             | Backend::Exec(_)
+            | Backend::Agent(_)
             | Backend::Iscsi(_) => Err(no_census()),
         }
     }
@@ -301,6 +310,7 @@ impl Provider for Backend {
     fn pause(&self, waited: Duration) -> Duration {
         match self {
             Backend::Openstack(_) => ::openstack::pause(waited),
+            Backend::Agent(ports) => ports.pause(waited),
             Backend::Rack(_)
             | Backend::Ovsdb(_)
             | Backend::Boot(_)
@@ -318,6 +328,7 @@ impl Provider for Backend {
     ) -> Result<(), ProviderError> {
         match self {
             Backend::Rack(rack) => rack.act(wish, token, permit, deadline).await,
+            Backend::Agent(ports) => ports.act(wish, token, permit, deadline).await,
             Backend::Ovsdb(ovsdb) => ovsdb.act(wish, token, permit, deadline).await,
             Backend::Boot(boot) => boot.act(wish),
             Backend::Exec(exec) => exec.act(wish, token, permit, deadline).await,

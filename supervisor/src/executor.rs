@@ -10,7 +10,7 @@ use fencing::{Act, Look, PowerDriver, Urgency};
 use futures::future::join_all;
 use policies::{
     Action, Check, ClusterState, DeviceCheck, Effect, Finding, Identity, LeaderEpoch, LogIndex, Millis, Node,
-    Outcome, Permit, Power, ProviderId, Refusal, Seen,
+    NodeId, Outcome, Permit, Power, ProviderId, Refusal, Seen, Wiring,
 };
 use provisioning::Provider as _;
 use provisioning::inventory::Census;
@@ -147,6 +147,21 @@ impl<O: Outside> Executor<O> {
         })
     }
 
+    /// A reader of each outlet of one fencing level.
+    pub fn outlet_reader(
+        &self,
+        state: &ClusterState,
+        node: &NodeId,
+        level: usize,
+    ) -> impl Future<Output = Result<Vec<Power>, Refusal>> + Send + use<O> {
+        let record = state.nodes.get(node).ok_or_else(|| Refusal::NotConfigured(format!("node {node}")));
+        let driver = record.and_then(|record| self.outside.power(state, &record.node, level));
+        async move {
+            let driver = driver?;
+            Ok(driver.outlets(Instant::now() + driver.look_max()).await?)
+        }
+    }
+
     /// Looks at the node's power and identity at each of its fencing levels, all at once. Needs no lease, for it changes
     /// nothing.
     pub fn looks(
@@ -174,7 +189,7 @@ impl<O: Outside> Executor<O> {
         let mut checks = vec![];
         for (level, device) in node.fencing.iter().enumerate() {
             let (driver, device, identity) =
-                (self.outside.power(state, node, level), device.place(), node.identity.clone());
+                (self.outside.power(state, node, level), device.place(), node.identity_at(level));
             if let (Ok(driver), true) = (&driver, by_operator) {
                 driver.retry_login(Urgency::Operator);
             }
@@ -232,8 +247,13 @@ impl<O: Outside> Executor<O> {
         let node = record.map(|record| &record.node);
         let node = node.ok_or_else(|| Refusal::NotConfigured(format!("node {}", action.node())))?;
         let power = |level, act| {
+            // Outlets that are known not to power this node may power another.
+            let wrong = record.filter(|record| record.wiring(level) == Wiring::Wrong);
+            if let Some(why) = wrong.and_then(|record| record.distrust(level, clock::wall())) {
+                return Err(Refusal::NotConfigured(why));
+            }
             let driver = self.outside.power(state, node, level)?;
-            Ok(Tool::Power { driver, identity: node.identity.clone(), act })
+            Ok(Tool::Power { driver, identity: node.identity_at(level), act })
         };
         match action {
             Action::Diagnose { .. } => Ok(Tool::Diagnosis { driver: self.outside.power(state, node, 0)? }),

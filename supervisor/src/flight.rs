@@ -145,6 +145,7 @@ impl Recorder {
             | Input::Report(_)
             | Input::Found { .. }
             | Input::Checked { .. }
+            | Input::OutletsRead { .. }
             | Input::FenceCheckOrdered { .. }
             | Input::FenceChecked { .. }
             | Input::Ended { .. }

@@ -4,6 +4,7 @@
 //! the loop that feeds the brain. Why it exists: `policies` decides and does nothing; someone has to do. What it never
 //! does: decide. Each choice that matters is a value that `policies` returned.
 
+mod agents;
 pub mod api;
 pub mod auth;
 pub mod client;

@@ -242,6 +242,7 @@ impl Metrics {
             | Step::Clean { .. }
             | Step::Cleaned { .. }
             | Step::Keep { .. }
+            | Step::Wired { .. }
             | Step::Discover { .. } => {}
         }
     }

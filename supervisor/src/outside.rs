@@ -3,13 +3,16 @@
 //! Why it exists: the loop and the executor are the same on a machine and in a simulation; what they reach is not.
 //! What it never does: choose, retry, undo.
 
+use crate::agents::Agents;
 use crate::clouds::Clouds;
 use crate::probe::{self, About, Answer, Prober};
 use crate::seal::{Seal, Secret};
+use fencing::agent::Outlets;
 use fencing::ironic::Ironic;
 use fencing::{Bmc, Driver, PowerDriver, ipmi};
 use openstack::NodeUuid;
 use policies::{ClusterState, FenceDevice, Node, NodeId, Probe, Provider, ProviderId, ProviderKind, Refusal};
+use provisioning::agent::Ports;
 use provisioning::{Backend, Us};
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -55,6 +58,7 @@ pub trait Outside: Send + Sync + 'static {
 pub struct Devices {
     seal: Seal,
     prober: Prober,
+    agents: Agents,
     port: Arc<ipmi::Port>,
     bmcs: Mutex<Bmcs>,
     backends: Mutex<Backends>,
@@ -73,7 +77,16 @@ impl Devices {
     /// No device yet; they are met as the state names them.
     pub fn new(seal: Seal, programs: PathBuf) -> Self {
         let (bmcs, backends, clouds) = (Mutex::default(), Mutex::default(), Clouds::new(seal.clone()));
-        Devices { seal, prober: Prober::default(), port: ipmi::Port::new(), bmcs, backends, clouds, programs }
+        Devices {
+            agents: Agents::new(seal.clone()),
+            seal,
+            prober: Prober::default(),
+            port: ipmi::Port::new(),
+            bmcs,
+            backends,
+            clouds,
+            programs,
+        }
     }
 
     fn bmc(&self, node: &NodeId, level: usize, device: &FenceDevice) -> Result<Arc<Bmc>, Refusal> {
@@ -106,6 +119,10 @@ impl Outside for Devices {
             device.ok_or_else(|| Refusal::NotConfigured(format!("fencing level {} of {name}", level + 1)))?;
         let bmc = device.bmc().map(|bmc| self.bmc(name, level, bmc)).transpose()?;
         let driver = match (device, bmc) {
+            (FenceDevice::Agent { devices }, _) => {
+                let agents = devices.iter().map(|device| self.agents.of_node(name, device));
+                Driver::Agent(Outlets::new(agents.collect::<Result<_, _>>()?)?)
+            }
             (FenceDevice::Ironic { provider, node, .. }, bmc) => {
                 let provider = state.providers.get(provider).ok_or_else(|| {
                     Refusal::NotConfigured(format!("provider {provider}, through which {name} is fenced"))
@@ -140,7 +157,14 @@ impl Outside for Devices {
         let secret = provider.kind.secret().map(open).transpose().map_err(not_configured)?;
         let secret = secret.as_ref().map_or(&[][..], |secret| secret.as_slice());
         let us = Us { cluster: self.seal.cluster(), programs: &self.programs };
-        let backend = Backend::from_config(&provider.kind, secret, us).map_err(not_configured)?;
+        let backend = if let ProviderKind::Agent(switch) = &provider.kind {
+            Backend::Agent(Ports::new(
+                self.agents.of_provider(&provider.name, &switch.device)?,
+                switch.clone(),
+            ))
+        } else {
+            Backend::from_config(&provider.kind, secret, us).map_err(not_configured)?
+        };
         backends.insert(provider.name.clone(), (provider.kind.clone(), backend.clone()));
         Ok(backend)
     }

@@ -430,6 +430,7 @@ impl<O: Outside> Loop<O> {
                 });
             }
             Output::ReadPower { node } => self.read_power(node),
+            Output::ReadOutlets { node, level, ticket } => self.read_outlets(&node, level, ticket),
             Output::CheckFence { node, by_operator } => self.check_fence(node, by_operator),
             Output::Check(check) => {
                 let asked = self.executor.checker(self.engine.state(), check);
@@ -505,6 +506,15 @@ impl<O: Outside> Loop<O> {
                 });
             }
         }
+    }
+
+    fn read_outlets(&mut self, node: &NodeId, level: usize, ticket: u64) {
+        let reader = self.executor.outlet_reader(self.engine.state(), node, level);
+        self.work(async move {
+            let asked = clock::mono();
+            let outlets = reader.await.inspect_err(|error| tracing::debug!(%error, "read outlets")).ok();
+            Some(Finding::Input(Input::OutletsRead { ticket, outlets, took: clock::mono().since(asked) }))
+        });
     }
 
     fn watch(&mut self, node: NodeId, limits: Limits, pause: Millis) {

@@ -11,7 +11,7 @@
 use crate::files::{self, FileError};
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
-use policies::{FenceDevice, Node, NodeId, Provider, ProviderId, Sealed};
+use policies::{AgentDevice, FenceDevice, Node, NodeId, Provider, ProviderId, ProviderKind, Sealed};
 use rand::TryRngCore;
 use std::fmt;
 use std::path::Path;
@@ -169,7 +169,11 @@ impl Seal {
     pub fn seal_node(&self, node: &mut Node, old: Option<&Node>) -> Result<(), SealError> {
         let secret = Secret::BmcPassword(&node.name);
         for (level, device) in node.fencing.iter_mut().enumerate() {
-            let old = old.and_then(|old| old.fencing.get(level)).and_then(FenceDevice::password);
+            let old = old.and_then(|old| old.fencing.get(level));
+            for (at, agent) in device.agents_mut().iter_mut().enumerate() {
+                self.seal_agent(secret, agent, old.and_then(|old| old.agents().get(at)))?;
+            }
+            let old = old.and_then(FenceDevice::password);
             if let Some(password) = device.password_mut() {
                 self.seal_field(secret, password, old)?;
             }
@@ -186,9 +190,25 @@ impl Seal {
     /// # Errors
     /// [`SealError`], naming the field and the provider.
     pub fn seal_provider(&self, provider: &mut Provider, old: Option<&Provider>) -> Result<(), SealError> {
+        if let ProviderKind::Agent(switch) = &mut provider.kind {
+            let old = old.and_then(|old| old.kind.agent());
+            return self.seal_agent(Secret::ProviderToken(&provider.name), &mut switch.device, old);
+        }
         let old = old.and_then(|old| old.kind.secret());
         let Some(field) = provider.kind.secret_mut() else { return Ok(()) };
         self.seal_field(Secret::ProviderToken(&provider.name), field, old)
+    }
+
+    fn seal_agent(
+        &self,
+        secret: Secret<'_>,
+        agent: &mut AgentDevice,
+        old: Option<&AgentDevice>,
+    ) -> Result<(), SealError> {
+        let mut fields = agent.secrets.iter_mut();
+        fields.try_for_each(|(key, field)| {
+            self.seal_field(secret, field, old.and_then(|old| old.secrets.get(key)))
+        })
     }
 
     fn seal_field(
@@ -218,6 +238,8 @@ impl Seal {
 /// Replaces a node's sealed secrets by [`UNCHANGED`]: what an answer may show and `apply` takes back.
 pub fn hide_node(node: &mut Node) {
     node.fencing.iter_mut().filter_map(FenceDevice::password_mut).for_each(hide);
+    let agents = node.fencing.iter_mut().flat_map(FenceDevice::agents_mut);
+    agents.flat_map(|agent| agent.secrets.values_mut()).for_each(hide);
     if let Some(key) = &mut node.agent_key {
         hide(key);
     }
@@ -225,6 +247,9 @@ pub fn hide_node(node: &mut Node) {
 
 /// Replaces a provider's sealed secrets by [`UNCHANGED`].
 pub fn hide_provider(provider: &mut Provider) {
+    if let ProviderKind::Agent(switch) = &mut provider.kind {
+        switch.device.secrets.values_mut().for_each(hide);
+    }
     if let Some(secret) = provider.kind.secret_mut() {
         hide(secret);
     }

@@ -4,20 +4,30 @@ use crate::manifest::{self, Value};
 use std::collections::BTreeSet;
 
 /// Which of our crates each of them may use, in its library and in its tests.
-const STAR: [(&str, &[&str]); 12] = [
+const STAR: [(&str, &[&str]); 13] = [
     ("tidy", &[]),
     ("vocabulary", &[]),
     ("policies", &["vocabulary"]),
     ("raft-store", &["vocabulary", "policies"]),
     // What two hands need that do not know each other (docs/adr/0022).
     ("openstack", &["vocabulary"]),
-    ("fencing", &["vocabulary", "openstack"]),
+    ("fence-agents", &["vocabulary"]),
+    ("fencing", &["vocabulary", "openstack", "fence-agents"]),
     // Only its tests use the brain: what is imported from a cloud must pass `apply`.
-    ("provisioning", &["vocabulary", "policies", "openstack"]),
+    ("provisioning", &["vocabulary", "policies", "openstack", "fence-agents"]),
     ("ha-agent", &["vocabulary"]),
     (
         "supervisor",
-        &["vocabulary", "policies", "raft-store", "openstack", "fencing", "provisioning", "ha-agent"],
+        &[
+            "vocabulary",
+            "policies",
+            "raft-store",
+            "fence-agents",
+            "openstack",
+            "fencing",
+            "provisioning",
+            "ha-agent",
+        ],
     ),
     // Its tests start members, for which they need what the daemon is made of.
     ("hactl", &["vocabulary", "policies", "raft-store", "openstack", "fencing", "supervisor"]),

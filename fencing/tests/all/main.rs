@@ -11,6 +11,7 @@
     reason = "a test fails by panicking"
 )]
 
+mod agent;
 mod check;
 mod codec;
 mod commands;
@@ -25,13 +26,17 @@ mod redfish;
 mod redfish_bmc;
 mod redfish_firmware;
 mod real {
+    mod agents;
     mod ipmi_sim;
     mod sushy;
     mod tls;
+    mod virsh;
 }
 
 #[path = "../../../openstack/tests/support/own_address.rs"]
 mod own_address;
+#[path = "../support/snmpd.rs"]
+mod snmpd;
 #[path = "../../../openstack/tests/support/testbed.rs"]
 mod testbed;
 

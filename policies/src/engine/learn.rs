@@ -139,6 +139,7 @@ impl Engine {
                 self.memory.found.retain(|other, told| other != node || told != found);
                 self.memory.discovered.insert(node.clone(), now);
             }
+            Step::Wired { node, .. } => self.memory.fences.schedule(node, now),
             Step::Cleaned { node } => {
                 self.memory.checks.describe(&self.state, now);
                 if let Some(record) = self.state.nodes.get(node) {

@@ -87,7 +87,11 @@ impl Desk<'_> {
             ))));
         }
         let waited = self.memory.age(on.token, self.now);
-        let result = if self.is_heard(node) {
+        // Outlets can be confirmed only while the spare runs.
+        let record = self.state.nodes.get(node)?;
+        let is_confirmed =
+            (0..record.node.fencing.len()).all(|level| record.distrust(level, self.wall).is_none());
+        let result = if self.is_heard(node) && (is_confirmed || waited >= drill.start_max) {
             Passed(format!("answered {} after power-on", Millis::secs(waited.0.div_ceil(1000))))
         } else if waited >= drill.start_max {
             let trouble = on.trouble().map(|why| format!(" ({why})")).unwrap_or_default();

@@ -3,6 +3,7 @@
 //! Why it exists: a device is described once, for whoever seals its secret, shows it, checks it and uses it. What it never does: reach
 //! one.
 
+use crate::agent::AgentDevice;
 use crate::words::*;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -60,14 +61,34 @@ pub enum FenceDevice {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         bmc: Option<Box<FenceDevice>>,
     },
+    /// Fence agents: PDUs, hypervisors, other BMCs (`docs/drivers/agent.md`).
+    Agent {
+        /// One for each power supply. The node is off when all of them are.
+        devices: Vec<AgentDevice>,
+    },
 }
 
 impl FenceDevice {
+    pub fn is_agent(&self) -> bool {
+        matches!(self, FenceDevice::Agent { .. })
+    }
+
+    /// Its outlets, if fence agents switch them.
+    pub fn agents(&self) -> &[AgentDevice] {
+        if let FenceDevice::Agent { devices } = self { devices } else { &[] }
+    }
+
+    /// The same, to seal or hide their secrets.
+    pub fn agents_mut(&mut self) -> &mut [AgentDevice] {
+        if let FenceDevice::Agent { devices } = self { devices } else { &mut [] }
+    }
+
     /// The BMC that is spoken to, if one is.
     pub fn bmc(&self) -> Option<&FenceDevice> {
         match self {
             FenceDevice::Ipmi { .. } | FenceDevice::Redfish { .. } => Some(self),
             FenceDevice::Ironic { bmc, .. } => bmc.as_deref(),
+            FenceDevice::Agent { .. } => None,
         }
     }
 
@@ -75,7 +96,7 @@ impl FenceDevice {
     pub fn cloud(&self) -> Option<&ProviderId> {
         match self {
             FenceDevice::Ironic { provider, .. } => Some(provider),
-            FenceDevice::Ipmi { .. } | FenceDevice::Redfish { .. } => None,
+            FenceDevice::Ipmi { .. } | FenceDevice::Redfish { .. } | FenceDevice::Agent { .. } => None,
         }
     }
 
@@ -83,7 +104,10 @@ impl FenceDevice {
     pub fn node_at(&self, cloud: &ProviderId) -> Option<&str> {
         match self {
             FenceDevice::Ironic { provider, node, .. } if provider == cloud => Some(node),
-            FenceDevice::Ironic { .. } | FenceDevice::Ipmi { .. } | FenceDevice::Redfish { .. } => None,
+            FenceDevice::Ironic { .. }
+            | FenceDevice::Ipmi { .. }
+            | FenceDevice::Redfish { .. }
+            | FenceDevice::Agent { .. } => None,
         }
     }
 
@@ -92,6 +116,7 @@ impl FenceDevice {
         match self {
             FenceDevice::Ipmi { password, .. } | FenceDevice::Redfish { password, .. } => Some(password),
             FenceDevice::Ironic { bmc, .. } => bmc.as_ref()?.password(),
+            FenceDevice::Agent { .. } => None,
         }
     }
 
@@ -100,6 +125,7 @@ impl FenceDevice {
         match self {
             FenceDevice::Ipmi { password, .. } | FenceDevice::Redfish { password, .. } => Some(password),
             FenceDevice::Ironic { bmc, .. } => bmc.as_mut()?.password_mut(),
+            FenceDevice::Agent { .. } => None,
         }
     }
 
@@ -113,6 +139,9 @@ impl FenceDevice {
                 system.as_ref().map_or(format!("redfish:{url}"), |system| format!("redfish:{url}/{system}"))
             }
             FenceDevice::Ironic { provider, node, .. } => format!("ironic:{provider}/{node}"),
+            FenceDevice::Agent { devices } => {
+                format!("agent:{}", devices.iter().map(AgentDevice::place).collect::<Vec<_>>().join("+"))
+            }
         }
     }
 
@@ -141,10 +170,13 @@ impl FenceDevice {
                 "{node:?} is no UUID; Ironic's names change hands (`openstack baremetal node show NAME -c uuid`)"
             )),
             FenceDevice::Ironic { bmc: Some(bmc), .. } => match **bmc {
-                FenceDevice::Ironic { .. } => Err("bmc has to be of the driver ipmi or redfish".to_owned()),
+                FenceDevice::Ironic { .. } | FenceDevice::Agent { .. } => {
+                    Err("bmc has to be of the driver ipmi or redfish".to_owned())
+                }
                 FenceDevice::Ipmi { .. } | FenceDevice::Redfish { .. } => bmc.check(),
             },
             FenceDevice::Ironic { bmc: None, .. } => Ok(()),
+            FenceDevice::Agent { devices } => AgentDevice::check_level(devices),
         }
     }
 }

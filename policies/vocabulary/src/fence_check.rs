@@ -77,6 +77,8 @@ pub enum FenceFault {
     Identity,
     SharedAddress,
     SharedGuid,
+    /// The "off" of a fence agent would not count.
+    Wiring,
 }
 
 impl FenceFault {
@@ -104,6 +106,7 @@ impl FenceFault {
             Self::Identity => {
                 "look for swapped BMC addresses; if the mainboard was replaced, apply the new `identity.guid`"
             }
+            Self::Wiring => "every outlet must read on while the node runs; see docs/drivers/agent.md",
             Self::SharedAddress => "correct the address of one node, or delete the duplicate node",
             Self::SharedGuid => {
                 "if both are one machine, correct the address or delete the duplicate; if not, give each its own GUID"
@@ -124,6 +127,7 @@ impl fmt::Display for FenceFault {
             Self::Unreadable => "power state unreadable",
             Self::Permission => "no permission to switch power",
             Self::Identity => "BMC belongs to another machine",
+            Self::Wiring => "outlets not confirmed",
             Self::SharedAddress => "BMC shared with another node",
             Self::SharedGuid => "same GUID as another node",
         })

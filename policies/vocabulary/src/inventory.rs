@@ -58,7 +58,8 @@ impl Node {
     pub fn has_console(&self) -> bool {
         match self.fencing.first().and_then(FenceDevice::bmc) {
             Some(FenceDevice::Ipmi { console, .. }) => *console,
-            Some(FenceDevice::Redfish { .. } | FenceDevice::Ironic { .. }) | None => false,
+            Some(FenceDevice::Redfish { .. } | FenceDevice::Ironic { .. } | FenceDevice::Agent { .. })
+            | None => false,
         }
     }
 
@@ -75,13 +76,22 @@ impl Node {
             | ProviderKind::Ovsdb { .. }
             | ProviderKind::Boot { .. }
             | ProviderKind::Exec { .. }
+            | ProviderKind::Agent(_)
             | ProviderKind::Iscsi { .. } => self.initiator.as_deref(),
         }
     }
 
     /// True if what its first fencing device says of its power is what somebody else has noted, and no BMC is read.
     pub fn is_power_hearsay(&self) -> bool {
-        self.fencing.first().is_some_and(|device| device.bmc().is_none())
+        self.fencing.first().is_some_and(|device| device.bmc().is_none() && !device.is_agent())
+    }
+
+    /// What the device of this fencing level must report. Fence agents report no identity.
+    pub fn identity_at(&self, level: usize) -> Identity {
+        match self.fencing.get(level).is_some_and(FenceDevice::is_agent) {
+            true => Identity::default(),
+            false => self.identity.clone(),
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+pub mod agent;
 mod assign;
 pub mod booting;
 pub mod capability;
@@ -26,6 +27,7 @@ pub mod snapshot;
 pub mod survey;
 pub mod words;
 
+pub use agent::*;
 pub use booting::*;
 pub use capability::*;
 pub use check::*;

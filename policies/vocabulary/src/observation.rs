@@ -279,3 +279,18 @@ pub struct Report {
     #[serde(default, skip_serializing_if = "ProbeFaults::is_empty")]
     pub probe_faults: ProbeFaults,
 }
+
+/// What the outlets of a fencing level of the driver `agent` read while the node was heard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Wiring {
+    /// Nothing, or nothing lately.
+    #[default]
+    Unconfirmed,
+    /// All on. Only then does "off" count.
+    Confirmed { at: Wall },
+    /// This one off (0 is the first), another on: it is the wrong one, or one power supply is out.
+    OutletOff { outlet: usize },
+    /// All off, so something else powers the node.
+    Wrong,
+}

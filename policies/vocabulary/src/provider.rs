@@ -3,11 +3,12 @@
 //! Why it exists: a provider is described once, for whoever seals its secret, shows it, checks it and uses it. What it never does:
 //! reach one.
 
+use crate::agent::{AgentDevice, AgentSwitch};
 use crate::http_url::HttpUrl;
 use crate::image::Image;
 use crate::words::*;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Images of one boot service, or deployments of one cloud. Bounds the snapshot: at 1 kB each, 1 MB.
 const IMAGES_MAX: usize = 1000;
@@ -41,6 +42,8 @@ pub enum ProviderKind {
         /// For `ssl`.
         tls: Option<OvsdbTls>,
     },
+    /// A switch whose ports a fence agent enables and disables (`docs/drivers/agent.md`).
+    Agent(AgentSwitch),
     /// The members' own boot service (`docs/drivers/boot.md`).
     Boot {
         /// Where nodes reach it: `http://host:port` of each member.
@@ -197,6 +200,17 @@ pub struct OvsdbTls {
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case", deny_unknown_fields)]
 enum ProviderDocument {
+    Agent {
+        name: ProviderId,
+        agent: ProgramName,
+        parameters: BTreeMap<String, String>,
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        secrets: BTreeMap<String, Sealed>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        vlan: Option<u16>,
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        tagged: BTreeSet<u16>,
+    },
     Rack {
         name: ProviderId,
         url: String,
@@ -253,6 +267,7 @@ impl ProviderKind {
             ProviderKind::Rack { .. }
             | ProviderKind::Ovsdb { .. }
             | ProviderKind::Exec { .. }
+            | ProviderKind::Agent(_)
             | ProviderKind::Iscsi { .. }
             | ProviderKind::Openstack { .. } => None,
         }
@@ -262,6 +277,7 @@ impl ProviderKind {
     pub fn check(&self) -> Result<(), String> {
         match self {
             ProviderKind::Rack { .. } => Ok(()),
+            ProviderKind::Agent(switch) => switch.check(),
             ProviderKind::Boot { urls, images } => {
                 if !(1..=LIST_MAX).contains(&urls.len()) {
                     return Err(format!("urls has to name 1 to {LIST_MAX} members' boot services"));
@@ -313,11 +329,16 @@ impl ProviderKind {
         }
     }
 
+    /// Its fence agent, which has secrets of its own.
+    pub fn agent(&self) -> Option<&AgentDevice> {
+        if let ProviderKind::Agent(switch) = self { Some(&switch.device) } else { None }
+    }
+
     pub fn secret(&self) -> Option<&Sealed> {
         match self {
             ProviderKind::Rack { token, .. } => Some(token),
             ProviderKind::Ovsdb { tls, .. } => tls.as_ref().map(|tls| &tls.key),
-            ProviderKind::Boot { .. } => None,
+            ProviderKind::Boot { .. } | ProviderKind::Agent(_) => None,
             ProviderKind::Exec { secret, .. } => secret.as_ref(),
             ProviderKind::Iscsi { token, .. } => Some(token),
             ProviderKind::Openstack { secret, .. } => Some(secret),
@@ -328,7 +349,7 @@ impl ProviderKind {
         match self {
             ProviderKind::Rack { token, .. } => Some(token),
             ProviderKind::Ovsdb { tls, .. } => tls.as_mut().map(|tls| &mut tls.key),
-            ProviderKind::Boot { .. } => None,
+            ProviderKind::Boot { .. } | ProviderKind::Agent(_) => None,
             ProviderKind::Exec { secret, .. } => secret.as_mut(),
             ProviderKind::Iscsi { token, .. } => Some(token),
             ProviderKind::Openstack { secret, .. } => Some(secret),
@@ -339,6 +360,10 @@ impl ProviderKind {
 impl From<ProviderDocument> for Provider {
     fn from(document: ProviderDocument) -> Self {
         match document {
+            ProviderDocument::Agent { name, agent, parameters, secrets, vlan, tagged } => {
+                let device = AgentDevice { agent, parameters, secrets };
+                Provider { name, kind: ProviderKind::Agent(AgentSwitch { device, vlan, tagged }) }
+            }
             ProviderDocument::Rack { name, url, token } => {
                 Provider { name, kind: ProviderKind::Rack { url, token } }
             }
@@ -374,6 +399,10 @@ impl From<ProviderDocument> for Provider {
 impl From<Provider> for ProviderDocument {
     fn from(Provider { name, kind }: Provider) -> Self {
         match kind {
+            ProviderKind::Agent(AgentSwitch { device, vlan, tagged }) => {
+                let AgentDevice { agent, parameters, secrets } = device;
+                ProviderDocument::Agent { name, agent, parameters, secrets, vlan, tagged }
+            }
             ProviderKind::Rack { url, token } => ProviderDocument::Rack { name, url, token },
             ProviderKind::Ovsdb { url, park_vlan, tls } => {
                 ProviderDocument::Ovsdb { name, url, park_vlan, tls }

@@ -16,6 +16,7 @@ mod device;
 mod inventory;
 mod live;
 mod real {
+    mod ifmib;
     mod openvswitch;
     mod tgt;
 }
@@ -24,6 +25,8 @@ mod real {
 mod own_address;
 #[path = "../../../openstack/tests/support/shelf.rs"]
 mod shelf;
+#[path = "../../../fencing/tests/support/snmpd.rs"]
+mod snmpd;
 #[path = "../../../openstack/tests/support/testbed.rs"]
 mod testbed;
 

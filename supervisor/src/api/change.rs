@@ -8,6 +8,7 @@ use super::compare::{compare, duplicate};
 use super::gate::{Force, propose_gated};
 use super::read::parse;
 use super::{ApiState, Code, Problem, tenant};
+use crate::agents::Agents;
 use crate::auth::{Caller, Reach};
 use crate::clock;
 use crate::document;
@@ -367,6 +368,8 @@ pub(super) async fn apply(
     if documents == Documents::default() {
         return Ok(Json(Described { objects, index: None }));
     }
+    let fits = Agents::new(state.seal.clone()).validate(&documents).await;
+    fits.map_err(|why| Problem::bad_request(why, "nothing was changed"))?;
     let command = Command::Describe(Box::new(documents));
     let Json(committed) = propose_gated(&state, &caller, command, force).await?;
     Ok(Json(Described { objects, index: Some(committed.index) }))

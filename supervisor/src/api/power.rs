@@ -14,7 +14,7 @@ use crate::runtime::Question;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use fencing::{Look, Weight};
-use policies::{Command, Hand, Node, NodeId, Power, Refusal};
+use policies::{Command, Hand, Identity, NodeId, Power, Refusal};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -38,20 +38,22 @@ pub(super) async fn look(
     Path(name): Path<String>,
 ) -> Result<Json<NodePower>, Problem> {
     let name: NodeId = parse(&name)?;
-    let node = state.store.read(|state| state.nodes.get(&name).map(|record| record.node.clone()));
-    let node = node.ok_or_else(|| Problem::not_there(&format!("node {name}"), "node list"))?;
+    let record = state.store.read(|state| state.nodes.get(&name).cloned());
+    let record = record.ok_or_else(|| Problem::not_there(&format!("node {name}"), "node list"))?;
     let (answer, looks) = oneshot::channel();
     let gone = || Problem::new(Code::NotYet, "this member is starting or stopping", "try again");
     // A BMC that hangs is reported beside the others, before the request itself times out.
     let deadline = Instant::now() + Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
     state.ask.send(Question::Power(name.clone(), deadline, answer)).await.map_err(|_| gone())?;
     let looks = looks.await.map_err(|_| gone())?;
-    let levels = node.fencing.iter().zip(looks);
-    let levels = levels.map(|(device, look)| level(&node, device.place(), look)).collect();
-    Ok(Json(NodePower { name, levels }))
+    let levels = record.node.fencing.iter().zip(looks).enumerate().map(|(at, (device, look))| {
+        let told = level(&record.node.identity_at(at), device.place(), look);
+        LevelPower { trouble: told.trouble.or_else(|| record.distrust(at, crate::clock::wall())), ..told }
+    });
+    Ok(Json(NodePower { name, levels: levels.collect() }))
 }
 
-fn level(node: &Node, device: String, look: Result<Look, Refusal>) -> LevelPower {
+fn level(expected: &Identity, device: String, look: Result<Look, Refusal>) -> LevelPower {
     let Look { power, identity, weight } = match look {
         Ok(look) => look,
         Err(why) => return LevelPower { device, power: None, guid: None, trouble: Some(why.to_string()) },
@@ -60,7 +62,7 @@ fn level(node: &Node, device: String, look: Result<Look, Refusal>) -> LevelPower
         Power::On => "on",
         Power::Off => "off",
     };
-    let stranger = node.identity.admits(&identity).err().map(|why| why.to_string());
+    let stranger = expected.admits(&identity).err().map(|why| why.to_string());
     let noted = "that is what somebody noted earlier: no BMC was read (describe the device's `bmc`)";
     let trouble = stranger.or_else(|| (weight == Weight::Noted).then(|| noted.to_owned()));
     LevelPower { device, power: Some(power.to_owned()), guid: identity.guid, trouble }
@@ -102,7 +104,7 @@ pub(super) async fn drill(Path(name): Path<String>, order: Order) -> Result<Json
 #[cfg(test)]
 mod tests {
     use super::*;
-    use policies::{Documents, Identity};
+    use policies::Documents;
 
     #[test]
     fn a_look_at_another_machine_is_told_as_such() {
@@ -111,7 +113,11 @@ mod tests {
         let node = documents.nodes.first().unwrap();
         let look = |guid: Option<&str>| {
             let identity = Identity { guid: guid.map(ToOwned::to_owned), ..Identity::default() };
-            level(node, "ipmi:bmc".to_owned(), Ok(Look { power: Power::On, identity, weight: Weight::Lasts }))
+            level(
+                &node.identity,
+                "ipmi:bmc".to_owned(),
+                Ok(Look { power: Power::On, identity, weight: Weight::Lasts }),
+            )
         };
         assert_eq!(look(Some("0a0b")).trouble, None);
         assert_eq!(look(Some("0a0b")).power.as_deref(), Some("on"));
@@ -120,10 +126,10 @@ mod tests {
             assert!(trouble.starts_with("the BMC is another machine's"), "{trouble}");
         }
         let noted = Look { power: Power::Off, identity: Identity::default(), weight: Weight::Noted };
-        let node_without = Node { identity: Identity::default(), ..node.clone() };
-        let noted = level(&node_without, "ironic:cloud/n1".to_owned(), Ok(noted));
+        let noted = level(&Identity::default(), "ironic:cloud/n1".to_owned(), Ok(noted));
         assert!(noted.trouble.unwrap().contains("noted earlier"));
-        let mute = level(node, "ipmi:bmc".to_owned(), Err(Refusal::Unreachable("no answer".to_owned())));
+        let mute =
+            level(&node.identity, "ipmi:bmc".to_owned(), Err(Refusal::Unreachable("no answer".to_owned())));
         assert_eq!((mute.power, mute.trouble), (None, Some("unreachable: no answer".to_owned())));
     }
 }

@@ -63,6 +63,7 @@ impl Facts<'_> {
                 ProviderKind::Boot { urls, .. } => {
                     ("boot", urls.iter().map(|url| url.authority()).collect::<Vec<_>>().join(" "))
                 }
+                ProviderKind::Agent(switch) => ("agent", switch.device.place()),
                 ProviderKind::Exec { program, .. } => ("exec", program.to_string()),
                 ProviderKind::Iscsi { url, .. } => ("iscsi", place(url)),
                 ProviderKind::Openstack { cloud, .. } => ("openstack", place(&cloud.keystone)),

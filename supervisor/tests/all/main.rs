@@ -13,6 +13,12 @@ mod boot;
 mod daemon;
 mod initiators;
 mod real {
+    mod agents;
     mod firmware;
     mod probes;
 }
+
+#[path = "../../../openstack/tests/support/own_address.rs"]
+mod own_address;
+#[path = "../../../fencing/tests/support/snmpd.rs"]
+mod snmpd;

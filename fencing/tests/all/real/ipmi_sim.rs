@@ -491,3 +491,21 @@ async fn boot_device_events_and_sensors_are_understood() {
     let reading = bmc.ask(ReadSensor { number: 1 }, within(10)).await.unwrap();
     assert_eq!(reading.value, Some(45));
 }
+
+#[tokio::test]
+async fn the_agent_fence_ipmilan_switches_it() {
+    let sim = Sim::start().await;
+    let (ip, port) = sim.address.split_once(':').unwrap();
+    let parameters = format!(
+        "ip = '{ip}', ipport = '{port}', username = '{USER}', lanplus = '1', cipher = '3', power_wait = '0'"
+    );
+    let agent =
+        |secrets| crate::agent::agent(&Default::default(), "fence_ipmilan", &parameters, secrets).unwrap();
+    let driver = fencing::agent::Outlets::new(vec![agent("password = 'secret'")]).unwrap();
+    super::agents::switch_off(&driver).await;
+    assert_eq!(sim.power_file(), "0");
+    let told = agent("password = 'wrong'").status(within(60)).await.unwrap_err().to_string();
+    assert!(told.contains("Unable to obtain correct plug status") && told.contains("credentials"), "{told}");
+    super::agents::switch_on(&driver).await;
+    assert_eq!(sim.power_file(), "1");
+}

@@ -110,6 +110,13 @@ impl Machine {
         }
     }
 
+    /// Outlet 0 does not exist, and so reads off.
+    pub(super) fn read_outlets(&self, device: &FenceDevice) -> Option<Vec<Power>> {
+        let power = self.read_power()?;
+        let read = |outlet: &AgentDevice| if outlet.place().ends_with("/0") { Power::Off } else { power };
+        Some(device.agents().iter().map(read).collect())
+    }
+
     pub(super) fn lose_power(&mut self) {
         self.power = false;
         self.life = Life::Mute;

@@ -52,6 +52,12 @@ enum Event {
         to: MemberId,
         node: NodeId,
     },
+    OutletsRead {
+        to: MemberId,
+        node: NodeId,
+        level: usize,
+        ticket: u64,
+    },
     Report {
         to: MemberId,
         report: Report,
@@ -285,6 +291,9 @@ impl World {
             Output::Check(check) => self.checks.push((id, check)),
             Output::CheckFence { node, .. } => self.after(30, Event::FenceChecked(id, node)),
             Output::ReadPower { node } => self.after(30, Event::PowerRead { to: id, node }),
+            Output::ReadOutlets { node, level, ticket } => {
+                self.after(300, Event::OutletsRead { to: id, node, level, ticket })
+            }
             Output::Broadcast(report) => self.broadcast(id, report),
             Output::Watch { node, limits, pause: _ } => {
                 let now = self.clock(id).mono;
@@ -335,6 +344,12 @@ impl World {
                     .get(&node)
                     .map(|it| DeviceCheck { power: it.read_power(), ..it.check.clone() });
                 self.feed(to, Input::FenceChecked { node, levels: levels.into_iter().collect() });
+            }
+            Event::OutletsRead { to, node, level, ticket } => {
+                let device = self.truth.nodes.get(&node).and_then(|record| record.node.fencing.get(level));
+                let outlets =
+                    self.machines.get(&node).zip(device).and_then(|(it, device)| it.read_outlets(device));
+                self.feed(to, Input::OutletsRead { ticket, outlets, took: Millis(300) });
             }
             Event::Report { to, report } => self.feed(to, Input::Report(report)),
             Event::Strike(to, effect) if self.wants(to, &effect) => self.strike(&effect),

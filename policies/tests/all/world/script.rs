@@ -196,7 +196,8 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
     let tcp = options.remove("blind").is_none().then(|| format!("{name}:22"));
     let identity = Identity { guid: options.remove("guid").map(str::to_owned), ..Identity::default() };
     let ports = (1..=ports).map(port).collect::<Result<_, String>>()?;
-    let fencing = if is_ironics { vec![ironic(&name)?] } else { ipmi.collect() };
+    let mut fencing = if is_ironics { vec![ironic(&name)?] } else { ipmi.collect() };
+    fencing.extend(options.remove("outlets").map(outlets).transpose()?);
     let http = options.remove("http").map(|_| parse(&format!("http://{name}:8080/healthz"))).transpose()?;
     let probe = Probe { tcp, http, ..Probe::default() };
     let labels = labels(options);
@@ -220,6 +221,16 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
         agent_key,
         capabilities,
     })
+}
+
+/// A fencing level of these outlets, `1+2`, of the one PDU.
+fn outlets(plugs: &str) -> Result<FenceDevice, String> {
+    let device = |plug| {
+        let parameters =
+            [("ip", "pdu"), ("plug", plug)].map(|(key, value)| (key.into(), value.into())).into();
+        Ok(AgentDevice { agent: parse("fence_apc_snmp")?, parameters, secrets: BTreeMap::new() })
+    };
+    Ok(FenceDevice::Agent { devices: plugs.split('+').map(device).collect::<Result<_, String>>()? })
 }
 
 /// A node of that name at the cloud, its BMC unknown to us.
@@ -610,6 +621,7 @@ fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result<(), String
         ["second", "path", "works"] => machine.paths = vec![0, 1],
         ["bmc", "dies"] => machine.bmc = Bmc::Dead,
         ["bmc", "recovers"] => machine.bmc = Bmc::Honest,
+        ["bmc", "reads", "off"] => (machine.bmc, machine.claims_off) = (Bmc::Lies, true),
         ["bmc", "check", "passes"] => machine.check = DeviceCheck::default(),
         ["bmc", "check", "finds", fault] => {
             let fault = serde_json::from_value((*fault).into()).map_err(|e| e.to_string())?;

@@ -170,6 +170,10 @@ fn device(device: &FenceDevice) -> String {
             let system = system.as_ref().map_or(String::new(), |system| format!(", system {system}"));
             format!("Redfish at {url} as {user}{system}{}", boots(boot_device))
         }
+        FenceDevice::Agent { devices } => {
+            let each = devices.iter().map(|device| format!("{} at {}", device.agent, device.place()));
+            each.collect::<Vec<_>>().join(" and ")
+        }
         FenceDevice::Ironic { provider, node, bmc: None } => format!("Ironic of {provider}, node {node}"),
         FenceDevice::Ironic { provider, node, bmc: Some(bmc) } => {
             format!("Ironic of {provider}, node {node}; read by {}", self::device(bmc))

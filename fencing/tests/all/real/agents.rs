@@ -1,0 +1,110 @@
+//! The driver `agent` with Debian's fence agents. `fence_ipmilan` is tested in `ipmi_sim.rs`.
+
+use crate::agent::{agent, scripted};
+use crate::snmpd::{OUTLET, READ_ONLY, READ_WRITE, Snmpd};
+use crate::{PATIENCE, within};
+use fence_agents::Installed;
+use fencing::agent::Outlets;
+use fencing::contract::Lease;
+use fencing::{Act, PowerDriver, fence, power_on};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+use vocabulary::{Identity, LogIndex, Outcome, Permit, Power, Refusal, Seen, Switches};
+
+fn outlets(pdu: &Snmpd, plugs: &[u8], community: &str) -> Outlets {
+    let outlet = |plug| {
+        let parameters = format!("{}, plug = '{plug}'", pdu.parameters());
+        agent(&Installed::default(), "fence_apc_snmp", &parameters, &format!("community = '{community}'"))
+            .unwrap()
+    };
+    Outlets::new(plugs.iter().map(outlet).collect()).unwrap()
+}
+
+pub(super) async fn switch_off(driver: &Outlets) {
+    let outcome = fence(driver, &Identity::default(), &Lease::endless(), within(PATIENCE)).await;
+    assert!(matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })), "{outcome:?}");
+}
+
+pub(super) async fn switch_on(driver: &Outlets) {
+    let outcome = power_on(driver, &Identity::default(), &Lease::endless(), within(PATIENCE)).await;
+    assert_eq!(outcome, Outcome::Done(Seen::On));
+}
+
+#[tokio::test]
+async fn a_node_with_two_power_supplies_is_off_only_when_both_are() {
+    let pdu = Snmpd::start();
+    let driver = outlets(&pdu, &[1, 2], READ_WRITE);
+    pdu.set(OUTLET, 1, false);
+    switch_off(&driver).await;
+    assert_eq!(pdu.are_on(OUTLET), [false, false]);
+    switch_on(&driver).await;
+    assert_eq!(pdu.are_on(OUTLET), [true, true]);
+}
+
+#[tokio::test]
+async fn an_outlet_that_does_not_exist_reads_off_and_a_read_only_community_is_told() {
+    let pdu = Snmpd::start();
+    let driver = outlets(&pdu, &[1, 7], READ_ONLY);
+    assert_eq!(driver.outlets(within(PATIENCE)).await.unwrap(), [Power::On, Power::Off]);
+    let told = driver.act(Act::Off, &Lease::endless(), within(PATIENCE)).await.unwrap_err().to_string();
+    assert!(told.contains("noAccess") && told.contains("check that the account may switch"), "{told}");
+}
+
+#[tokio::test]
+async fn parameters_are_checked_against_the_agents_own_metadata() {
+    let installed = Installed::default();
+    for (name, more, secrets, why) in [
+        ("fence_apc_snmp", "", "", "`plug` is required"),
+        ("fence_apc_snmp", ", plug = '1', lanplus = '1'", "", "no parameter `lanplus`"),
+        ("fence_apc_snmp", ", plug = '1', snmp_version = '4'", "", "must be one of 1, 2c, 3"),
+        ("fence_apc_snmp", ", plug = '1', ipport = 'snmp'", "", "must be a whole number"),
+        ("fence_ipmilan", ", plug = '1'", "", "ignores `plug`"),
+        ("fence_ipmilan", ", lanplus = 'maybe'", "", "must be \"1\" or \"0\""),
+        ("fence_apc", ", plug = '1', username = 'ha'", "password = '!a'", "escape character"),
+    ] {
+        let agent = agent(&installed, name, &format!("ip = '127.0.0.1'{more}"), secrets).unwrap();
+        let told = agent.validate(Switches::Power, within(PATIENCE)).await.unwrap_err().to_string();
+        assert!(told.contains(why), "{told}");
+    }
+}
+
+/// Holds until the agent has started its tool. Then it ends, or it blocks this thread as if the member were frozen.
+struct UntilStarted {
+    pid: PathBuf,
+    freezes: bool,
+}
+
+impl Permit for UntilStarted {
+    fn check(&self) -> Result<(), Refusal> {
+        match (self.pid.exists(), self.freezes) {
+            (true, false) => return Err(Refusal::LeaseEnded),
+            (true, true) => await_end(&self.pid),
+            (false, _) => {}
+        }
+        Ok(())
+    }
+
+    fn token(&self) -> LogIndex {
+        LogIndex(7)
+    }
+}
+
+fn await_end(pid: &Path) {
+    let stat = format!("/proc/{}/stat", std::fs::read_to_string(pid).unwrap().trim());
+    let deadline = Instant::now() + PATIENCE;
+    while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
+        assert!(Instant::now() < deadline, "the agent's tool still runs, and could send");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[tokio::test]
+async fn an_agent_and_its_tools_die_when_the_lease_ends_or_the_member_freezes() {
+    for (freezes, why) in [(false, "lease ended"), (true, "this member stalled")] {
+        let (driver, state) = scripted("SendsLate");
+        let permit = UntilStarted { pid: state.path().join("pid"), freezes };
+        let error = driver.act(Act::Off, &permit, within(PATIENCE)).await.unwrap_err();
+        assert!(error.may_have_happened() && error.to_string().contains(why), "{error}");
+        await_end(&permit.pid);
+    }
+}
