@@ -409,10 +409,12 @@ impl<'a> Desk<'a> {
         if plan.phase != Phase::Starting {
             return None;
         }
-        if plan.restart().is_some() {
-            let settles = Millis(policy.detection.suspect_after.0.saturating_mul(2));
-            started.filter(|on| !self.memory.ended_within(on.token, settles, self.now))?;
+        let settles = Millis(policy.detection.suspect_after.0.saturating_mul(2));
+        let is_settled = started.is_some_and(|on| !self.memory.ended_within(on.token, settles, self.now));
+        if plan.restart().is_some() && !is_settled {
+            return None;
         }
+        let is_deployed = is_settled && self.boots_from_cloud_volume(plan);
         let (spare, started) = (&record.node.name, started.is_some());
         let boots = self.state.carried(plan).is_some_and(|record| record.instance.boot.is_some());
         let (has_agent, has_service) = (record.node.agent_key.is_some(), record.node.probe.http.is_some());
@@ -425,12 +427,27 @@ impl<'a> Desk<'a> {
             | Sight::Gasped(_) => false,
         };
         let seen = is_alive_for_enough(spare, counts, &policy.detection, self.memory, self.now);
+        if !seen && is_deployed {
+            let beats =
+                |sight: &Sight| matches!(sight, Sight::Alive { epoch, .. } if *epoch != Epoch::STANDBY);
+            let seen = is_alive_for_enough(spare, beats, &policy.detection, self.memory, self.now);
+            return seen.then(|| format!("{spare} beats after its deployment from a volume"));
+        }
         seen.then(|| match (has_agent, boots) {
             (true, true) => format!("{spare} beats in {}", plan.epoch),
             (true, false) => format!("{spare} beats"),
             (false, _) if has_service => format!("{spare} answers at its HTTP address"),
             (false, _) => format!("the kernel of {spare} answers"),
         })
+    }
+
+    /// Such a node gets no configuration drive, so its agent cannot learn the epoch (Ironic, "Boot From Volume"). The cloud has
+    /// confirmed the deployment of this epoch, which restarts the node: whatever beats under the spare's key afterwards is that.
+    fn boots_from_cloud_volume(&self, plan: &Plan) -> bool {
+        let instance = self.state.carried(plan).map(|record| &record.instance);
+        let sources = instance.and_then(|instance| instance.boot.as_ref().zip(instance.volumes.first()));
+        plan.decision.start == Start::Deploy
+            && sources.is_some_and(|(boot, root)| boot.provider == root.provider)
     }
 
     /// R4: a spare that does not come up is fenced like any failed node, and the next one is taken.
