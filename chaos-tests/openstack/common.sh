@@ -11,8 +11,8 @@ PXE_NODES=${OPENSTACK_PXE_NODES:-3}
 IPMI_BMCS=$((IPMI_NODES + PXE_NODES)) # those of the nodes `pxe1` and on come last
 P_SUSHY=$((BASE+1)) P_IPMI=$((BASE+230)) P_TGT=$((BASE+260)) P_MYSQL=$((BASE+306)) P_HTTP=$((BASE+380))
 P_IRONIC=$((BASE+385)) P_KEYSTONE=$((BASE+500)) P_RABBIT=$((BASE+672)) P_RDIST=$((BASE+673)) P_EPMD=$((BASE+674))
-P_NEUTRON=$((BASE+696)) P_CINDER=$((BASE+776))
-SERVICES="mariadb rabbit tgtd keystone neutron cinder-api cinder-scheduler cinder-volume httpd sushy bmcproxy ipmi ironic"
+P_NEUTRON=$((BASE+696)) P_CINDER=$((BASE+776)) P_TGT_STOCK=$((BASE+261))
+SERVICES="mariadb rabbit tgtd tgtd-stock keystone neutron cinder-api cinder-scheduler cinder-volume httpd sushy bmcproxy ipmi ironic"
 
 # ---- processes
 
@@ -94,6 +94,7 @@ ready() { # SERVICE
         mariadb) mariadb -S "$RUN/mysql.sock" -uroot -e 'select 1' ;;
         rabbit) listens $P_RABBIT ;;
         tgtd) listens $P_TGT ;;
+        tgtd-stock) listens $P_TGT_STOCK ;;
         httpd) listens $P_HTTP ;;
         sushy) answers --fail "http://127.0.0.1:$P_SUSHY/redfish/v1/Systems" ;;
         bmcproxy) answers --fail "http://127.0.2.1:$BASE/redfish/v1/Systems" ;;
@@ -114,6 +115,7 @@ launch() { # SERVICE
         mariadb) start mariadb /usr/sbin/mariadbd --defaults-file="$ETC/my.cnf" ;;
         rabbit) (rabbit_env; start rabbit /usr/lib/rabbitmq/lib/rabbitmq_server-*/sbin/rabbitmq-server) ;;
         tgtd) TGT_IPC_SOCKET=$RUN/tgtd.sock start tgtd tgtd -f -t 2 --iscsi portal=127.0.0.1:$P_TGT ;;
+        tgtd-stock) TGT_IPC_SOCKET=$RUN/$1.sock start "$1" tgtd -f -t 2 --iscsi portal=127.0.0.1:$P_TGT_STOCK ;;
         keystone | neutron) start "$1" "$VENV/bin/uwsgi" --ini "$ETC/$1/uwsgi.ini" ;;
         cinder-api) start cinder-api "$VENV/bin/uwsgi" --ini "$ETC/cinder/uwsgi.ini" ;;
         cinder-scheduler | cinder-volume) PYTHONPATH=$WORK/pylib start "$1" "$VENV/bin/$1" \

@@ -69,6 +69,14 @@ impl Ironic {
     /// What Ironic's database has.
     async fn noted(&self, deadline: Instant) -> Result<Look, DriverError> {
         let node = self.read(deadline).await?;
+        // `fake` reports whatever it was last told (ironic/drivers/modules/fake.py); hardware type `manual-management` uses it.
+        if node.power_interface.as_deref() == Some("fake") {
+            return Err(DriverError::Refused(format!(
+                "node {} has power_interface=fake, so Ironic neither switches nor reads its power; \
+                 give it a real power interface or another fencing device",
+                self.node
+            )));
+        }
         let power = match &node.power_state {
             Some(PowerState::On) => Power::On,
             Some(PowerState::Off) => Power::Off,

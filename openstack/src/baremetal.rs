@@ -12,7 +12,7 @@ use crate::ids::{
 };
 use crate::session::{Ask, Cloud};
 use reqwest::Method;
-use serde::de::{DeserializeOwned, IgnoredAny};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -245,20 +245,20 @@ impl<'a> Baremetal<'a> {
         Ok(read.vifs.into_iter().map(|vif| vif.id).collect())
     }
 
-    /// True if there is a physical NIC, or a port group, of this id.
+    /// Reads the physical NIC or the port group of this id, if there is one.
     ///
     /// # Errors
     /// [`CallError`].
-    pub async fn has_nic(&self, nic: &PortUuid, deadline: Instant) -> Result<bool, CallError> {
-        for kind in ["ports", "portgroups"] {
-            let ask = get(&[kind, nic.as_str()], format!("read bare-metal port {nic}"));
-            match self.0.read::<IgnoredAny>(ask.query("fields", "uuid"), deadline).await {
-                Ok(_) => return Ok(true),
+    pub async fn nic(&self, nic: &PortUuid, deadline: Instant) -> Result<Option<Nic>, CallError> {
+        for (list, is_group) in [("ports", false), ("portgroups", true)] {
+            let ask = get(&[list, nic.as_str()], format!("read bare-metal port {nic}"));
+            match self.0.read(ask.query("fields", "uuid,node_uuid"), deadline).await {
+                Ok(nic) => return Ok(Some(Nic { is_group, ..nic })),
                 Err(error) if error.is_absent() => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(false)
+        Ok(None)
     }
 
     /// Attaches a Neutron port to a node; to `nic`, a NIC or port group of it, or to one that is free. Ironic does not look whether it is attached to another, from which it is then
@@ -270,14 +270,15 @@ impl<'a> Baremetal<'a> {
         &self,
         node: &NodeUuid,
         port: &PortId,
-        nic: Option<&PortUuid>,
+        nic: Option<&Nic>,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), CallError> {
         let doing = format!("attach VIF {port} to node {node}");
         let ask = ask(Method::POST, &["nodes", node.as_str(), "vifs"], doing);
         let body = match nic {
-            Some(nic) => json!({ "id": port, "port_uuid": nic }),
+            Some(Nic { uuid, is_group: true, .. }) => json!({ "id": port, "portgroup_uuid": uuid }),
+            Some(Nic { uuid, is_group: false, .. }) => json!({ "id": port, "port_uuid": uuid }),
             None => json!({ "id": port }),
         };
         self.0.change(ask.body(body), permit, deadline).await

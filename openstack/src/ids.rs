@@ -80,6 +80,14 @@ id!(
     PortId, "id of a port", is_uuid
 );
 id!(
+    /// A Neutron network.
+    NetworkId, "id of a network", is_uuid
+);
+id!(
+    /// A subnet of a Neutron network.
+    SubnetId, "id of a subnet", is_uuid
+);
+id!(
     /// A Cinder volume.
     VolumeId, "id of a volume", is_uuid
 );

@@ -25,7 +25,7 @@ mod volume;
 pub use auth::{Credentials, Domain, Reference, Scope};
 pub use baremetal::{
     Allocation, AllocationState, AllocationWish, Baremetal, BootDevice, ConfigDrive, Everything,
-    InstanceInfo, LinkConnection, Node, NodeFilter, NodePort, PortGroup, PowerState, PowerTarget,
+    InstanceInfo, LinkConnection, Nic, Node, NodeFilter, NodePort, PortGroup, PowerState, PowerTarget,
     ProvisionState, ProvisionTarget, Unread, Validation, VolumeConnector, VolumeTarget, VolumeTargetWish,
 };
 pub use catalog::Service;
@@ -33,10 +33,10 @@ pub use error::{CallError, Cause, No};
 pub use exchange::pause;
 pub use identity::Subject;
 pub use ids::{
-    AllocationName, AllocationUuid, AttachmentId, BadId, ConnectorUuid, NodeUuid, PortId, PortUuid,
-    ProjectId, SnapshotId, TargetUuid, VolumeId,
+    AllocationName, AllocationUuid, AttachmentId, BadId, ConnectorUuid, NetworkId, NodeUuid, PortId,
+    PortUuid, ProjectId, SnapshotId, SubnetId, TargetUuid, VolumeId,
 };
-pub use network::{FixedIp, Network, Port, PortChange, Revision, SubPort, Trunk};
+pub use network::{FixedIp, Network, Port, PortChange, Revision, Route, SubPort, Subnet, Trunk};
 pub use session::{Admission, Cloud, Settings};
 pub use version::Microversion;
 pub use volume::{

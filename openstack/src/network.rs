@@ -6,12 +6,14 @@
 use crate::catalog::Service;
 use crate::error::CallError;
 use crate::exchange::{LISTED_MAX, PAGE_MAX};
-use crate::ids::{NodeUuid, PortId};
+use crate::ids::{NetworkId, NodeUuid, PortId, SubnetId};
 use crate::session::{Ask, Cloud};
+use ipnet::IpNet;
 use reqwest::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use tokio::time::Instant;
 use vocabulary::Permit;
 
@@ -30,7 +32,7 @@ pub struct Port {
     /// Its name; may be empty.
     #[serde(default)]
     pub name: String,
-    pub network_id: String,
+    pub network_id: NetworkId,
     /// Its MAC address. Ironic sets it to that of the NIC, and to a random one when it is detached.
     pub mac_address: String,
     /// `ACTIVE`: the switch is set; `DOWN`, `BUILD`, `ERROR`.
@@ -60,8 +62,42 @@ pub struct Port {
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct FixedIp {
-    pub subnet_id: String,
+    pub subnet_id: SubnetId,
     pub ip_address: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Subnet {
+    #[serde(deserialize_with = "prefix")]
+    pub cidr: IpNet,
+    pub gateway_ip: Option<IpAddr>,
+    #[serde(default)]
+    pub host_routes: Vec<Route>,
+    #[serde(default)]
+    pub dns_nameservers: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Route {
+    #[serde(deserialize_with = "prefix")]
+    pub destination: IpNet,
+    pub nexthop: IpAddr,
+}
+
+impl Subnet {
+    /// The default route, if there is a gateway, and the host routes.
+    pub fn routes(&self) -> impl Iterator<Item = Route> {
+        let destination = match self.cidr {
+            IpNet::V4(_) => IpNet::V4(ipnet::Ipv4Net::default()),
+            IpNet::V6(_) => IpNet::V6(ipnet::Ipv6Net::default()),
+        };
+        let default = self.gateway_ip.map(|nexthop| Route { destination, nexthop });
+        default.into_iter().chain(self.host_routes.iter().cloned())
+    }
+}
+
+fn prefix<'de, D: serde::Deserializer<'de>>(from: D) -> Result<IpNet, D::Error> {
+    String::deserialize(from)?.parse().map_err(serde::de::Error::custom)
 }
 
 /// Several networks on one port.
@@ -121,6 +157,46 @@ impl<'a> Network<'a> {
         let ask =
             Ask::new(Service::Network, Method::GET, &["ports", port.as_str()], format!("read port {port}"));
         self.0.read(ask, deadline).await.map(|it: One| it.port)
+    }
+
+    /// Reads a subnet.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn subnet(&self, subnet: &SubnetId, deadline: Instant) -> Result<Subnet, CallError> {
+        #[derive(Deserialize)]
+        struct One {
+            subnet: Subnet,
+        }
+        let ask = Ask::new(
+            Service::Network,
+            Method::GET,
+            &["subnets", subnet.as_str()],
+            format!("read subnet {subnet}"),
+        );
+        self.0.read(ask, deadline).await.map(|it: One| it.subnet)
+    }
+
+    /// Reads a network's MTU, if Neutron reports one.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn mtu(&self, network: &NetworkId, deadline: Instant) -> Result<Option<u32>, CallError> {
+        #[derive(Deserialize)]
+        struct One {
+            network: Mtu,
+        }
+        #[derive(Deserialize)]
+        struct Mtu {
+            mtu: Option<u32>,
+        }
+        let ask = Ask::new(
+            Service::Network,
+            Method::GET,
+            &["networks", network.as_str()],
+            format!("read network {network}"),
+        );
+        self.0.read(ask, deadline).await.map(|it: One| it.network.mtu)
     }
 
     /// Reads all ports that are bound to a node. The token must see `binding:host_id`, or all ports would seem bound: what comes is

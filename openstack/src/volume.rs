@@ -1,8 +1,7 @@
 //! Cinder: volumes, who has a right to them (attachments), and snapshots.
 //!
-//! Why it exists: deleting an attachment takes the right away at the storage, and Cinder itself refuses a second attachment of
-//! a volume that only one may have. What it never does: keep what storage wants to be told in secret (CHAP), or change a
-//! volume's state in the database only.
+//! Why it exists: only Cinder can ask its storage to take a right away, and it refuses a second attachment of a volume that only
+//! one may have. What it never does: keep storage's secrets (CHAP), or reset a volume's state in the database.
 
 use crate::baremetal::VolumeConnector;
 use crate::catalog::Service;
@@ -38,6 +37,16 @@ pub struct Volume {
     /// Notes of whoever uses it; Ironic notes its nodes there.
     #[serde(default)]
     pub metadata: BTreeMap<String, String>,
+    /// `host@backend#pool`; shown to administrators only.
+    #[serde(rename = "os-vol-host-attr:host")]
+    host: Option<String>,
+}
+
+impl Volume {
+    /// The back end that holds it, as `host@backend`.
+    pub fn backend(&self) -> Option<String> {
+        self.host.as_deref()?.split('#').next().map(crate::error::line)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -291,7 +300,7 @@ impl<'a> Volumes<'a> {
         self.0.change(ask.body(json!({ "os-complete": {} })), permit, deadline).await
     }
 
-    /// Takes the right away, at the storage too. Goes out as from a service, or Cinder would ask Nova first.
+    /// Deletes an attachment; storage is told only if Cinder has recorded a connector for it. Goes out as from a service, or Cinder would ask Nova first.
     ///
     /// # Errors
     /// [`CallError`].
@@ -306,9 +315,29 @@ impl<'a> Volumes<'a> {
         self.0.change(ask, permit, deadline).await
     }
 
-    /// Takes away what storage gave a node, whatever Cinder has recorded of it; what storage does not give, or no longer, may be taken
-    /// away again. `Ok`: storage has done it. For an attachment made with Cinder's first API, as Ironic's are, Cinder has recorded no
-    /// connector, and deleting it asks storage for nothing (`_connection_terminate` in cinder/volume/manager.py).
+    /// Removes the volume's export, which ends the sessions of *all* its users, and then the attachment. If the attachment is gone
+    /// already the export stays, so a late copy does no harm (`detach_volume` in cinder/volume/manager.py).
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn detach(
+        &self,
+        attachment: &Attachment,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), CallError> {
+        let Attachment { id, volume_id, .. } = attachment;
+        let ask = ask(
+            Method::POST,
+            &["volumes", volume_id.as_str(), "action"],
+            format!("detach volume {volume_id}"),
+        );
+        let ask = ask.body(json!({ "os-detach": { "attachment_id": id } })).with_service_token();
+        self.0.change(ask, permit, deadline).await
+    }
+
+    /// Asks the volume's driver to withdraw one node's access, whatever Cinder has recorded; may be repeated. Some drivers do
+    /// nothing and report success, among them the default, LVM with tgtadm (cinder/volume/targets/iscsi.py).
     ///
     /// # Errors
     /// [`CallError`].

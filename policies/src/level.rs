@@ -7,7 +7,7 @@
 use crate::command::{Command, Documents, Step};
 use crate::policy::Policy;
 use crate::state::ClusterState;
-use vocabulary::{Doubt, FenceDevice, Level, LogIndex, Millis, Outcome, Seen};
+use vocabulary::{Doubt, FenceDevice, Level, LogIndex, Millis, Outcome, Provider, ProviderKind, Seen};
 
 impl Command {
     /// The lowest level at which this may be proposed.
@@ -84,7 +84,9 @@ impl Documents {
             .flat_map(|node| &node.fencing)
             .any(|device| device.is_agent() || device.bmc().is_some_and(FenceDevice::is_agent))
             || self.providers.iter().any(|provider| provider.kind.agent().is_some());
-        if has_agents { Level::PROOFS } else { Level::FIRST }
+        let trusts =
+            |it: &Provider| matches!(&it.kind, ProviderKind::Openstack { trust, .. } if !trust.is_empty());
+        if has_agents || self.providers.iter().any(trusts) { Level::PROOFS } else { Level::FIRST }
     }
 }
 

@@ -443,6 +443,11 @@ impl Scribe<'_> {
     }
 
     fn tenant(&self, about: &str, notes: &mut Notes) -> Option<TenantId> {
+        // A failover may take a spare of another project; that does not make the instance theirs.
+        let is_novas = self.node.instance_info.as_ref().is_some_and(|info| info.display_name.is_some());
+        if self.node.extra.contains_key(crate::openstack::MARK) && !is_novas {
+            return None;
+        }
         let project = self.node.lessee.as_ref().or(self.node.owner.as_ref())?;
         let tenant = project.as_str().parse();
         if tenant.is_err() {

@@ -253,9 +253,14 @@ impl Backend {
             ProviderKind::Iscsi { url, ca, token: _ } => {
                 Ok(Backend::Iscsi(iscsi::Iscsi::new(url, ca.as_deref(), secret)?))
             }
-            ProviderKind::Openstack { cloud, secret: _, deployments } => {
+            ProviderKind::Openstack { cloud, secret: _, deployments, trust } => {
                 let cloud = Settings::new(cloud, secret).and_then(Cloud::new)?;
-                Ok(Backend::Openstack(openstack::Openstack::new(cloud, deployments.clone(), us.cluster)))
+                Ok(Backend::Openstack(openstack::Openstack::new(
+                    cloud,
+                    deployments.clone(),
+                    trust.clone(),
+                    us.cluster,
+                )))
             }
         }
     }

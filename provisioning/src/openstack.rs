@@ -18,15 +18,18 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{Check, Deployment, Epoch, Finding, InstanceId, NodeId, Permit, Refusal, SnapshotName};
+use vocabulary::{
+    Check, CloudTrust, Deployment, Epoch, Finding, InstanceId, NodeId, Permit, Refusal, SnapshotName,
+};
 
 mod claim;
 mod clean;
+mod network_data;
+mod ports;
+mod volumes;
 
 pub(crate) use claim::Claimant;
 
-/// In a port's `binding:profile`, while it is bound to nothing: the node that it was taken from.
-const FROM: &str = "ha_from";
 /// In a node's `extra`: what we told it to run.
 pub(crate) const MARK: &str = "ha_boots";
 
@@ -38,41 +41,26 @@ const LAST_LOOK: Duration = Duration::from_secs(1);
 pub struct Openstack {
     cloud: Cloud,
     deployments: BTreeMap<String, Deployment>,
+    trust: CloudTrust,
     claimant: Claimant,
-}
-
-/// A volume, and who has it.
-struct Held {
-    volume: Volume,
-    /// The node's.
-    own: Vec<Attachment>,
-    /// Everybody else's.
-    others: Vec<Attachment>,
 }
 
 impl Openstack {
     /// A client of the cloud, with what it can deploy by name; its nodes are claimed for the cluster of this id.
-    pub fn new(cloud: Cloud, deployments: BTreeMap<String, Deployment>, cluster: &str) -> Openstack {
-        Openstack { cloud, deployments, claimant: Claimant::new(cluster) }
+    pub fn new(
+        cloud: Cloud,
+        deployments: BTreeMap<String, Deployment>,
+        trust: CloudTrust,
+        cluster: &str,
+    ) -> Openstack {
+        Openstack { cloud, deployments, trust, claimant: Claimant::new(cluster) }
     }
 
     pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
         match wish {
-            Wish::Revoked { volume, holder } => {
-                let held = self.held(volume.as_str(), holder, deadline).await?;
-                let is_free = held.own.is_empty() && (held.volume.multiattach || held.others.is_empty());
-                let is_at_rest = held.volume.status != VolumeState::Detaching;
-                // Cinder lets Ironic attach it again, whoever has it by then.
-                let is_forgotten = !held.volume.multiattach
-                    || self.target(&held.volume.id, holder, deadline).await?.is_none();
-                Ok(State::new(is_free && is_at_rest && is_forgotten, held.reading()))
-            }
+            Wish::Revoked { volume, holder } => self.is_revoked(volume.as_str(), holder, deadline).await,
             Wish::Attached { volume, holder, .. } => {
-                let held = self.held(volume.as_str(), holder, deadline).await?;
-                let is_only = held.volume.multiattach || held.others.is_empty();
-                let is_noted = self.target(&held.volume.id, holder, deadline).await?.is_some();
-                let noted = if is_noted { "noted at the node" } else { "not noted at the node" };
-                Ok(State::new(is_only && is_noted, format!("{}; {noted}", held.reading())))
+                self.is_attached(volume.as_str(), holder, deadline).await
             }
             Wish::Snapshot { volume, name, .. } => {
                 let snapshots = self.snapshots(volume.as_str(), deadline).await?;
@@ -87,25 +75,8 @@ impl Openstack {
                 let names: Vec<String> = snapshots.iter().map(told).collect();
                 Ok(State::new(is_made, names.join(", ")))
             }
-            Wish::PortClosed { holder, .. } => {
-                let bound = self.bound(holder.as_deref(), deadline).await?;
-                let reading = match bound.as_slice() {
-                    [] => "nothing is bound to the node".to_owned(),
-                    bound => {
-                        let ids: Vec<&str> = bound.iter().map(|port| port.id.as_str()).collect();
-                        format!("bound to the node: {}", ids.join(", "))
-                    }
-                };
-                Ok(State::new(bound.is_empty(), reading))
-            }
-            Wish::VifAttached { vif, holder, .. } => {
-                let (node, vif) = (id::<NodeUuid>(holder)?, id::<PortId>(vif)?);
-                let port = self.cloud.network().port(&vif, deadline).await?;
-                let vifs = self.cloud.baremetal().vifs(&node, deadline).await?;
-                let is_there = host(&port) == Some(node.as_str()) && vifs.contains(&vif);
-                let place = host(&port).unwrap_or("nothing");
-                Ok(State::new(is_there, format!("bound to {place}, {}", port.status)))
-            }
+            Wish::PortClosed { holder, .. } => self.is_closed(holder.as_deref(), deadline).await,
+            Wish::VifAttached { vif, holder, .. } => self.has_vif(&id(holder)?, &id(vif)?, deadline).await,
             Wish::Boots { holder, instance, epoch, .. } => {
                 let node = self.node(holder.as_deref(), deadline).await?;
                 let is_ours = marked(&node) == Some(mark(instance, *epoch).as_str());
@@ -131,56 +102,17 @@ impl Openstack {
     ) -> Result<(), ProviderError> {
         match wish {
             Wish::Revoked { volume, holder } => {
-                let held = self.held(volume.as_str(), holder, deadline).await?;
-                if held.own.is_empty() && !held.volume.multiattach {
-                    return Err(held.by_other(wish));
-                }
-                // First at the storage, for the attachment is all that is seen of it.
-                if !held.own.is_empty()
-                    && let Some(peer) = self.peer(holder, deadline).await?
-                {
-                    self.cloud.volumes().end_connection(&held.volume.id, &peer, permit, deadline).await?;
-                }
-                for attachment in &held.own {
-                    self.cloud.volumes().delete_attachment(&attachment.id, permit, deadline).await?;
-                }
-                if held.volume.multiattach
-                    && let Some(target) = self.target(&held.volume.id, holder, deadline).await?
-                {
-                    self.cloud.baremetal().delete_volume_target(&target.uuid, permit, deadline).await?;
-                }
-                Ok(())
+                self.revoke(wish, volume.as_str(), holder, permit, deadline).await
             }
             Wish::Attached { volume, holder, index } => {
-                let held = self.held(volume.as_str(), holder, deadline).await?;
-                if !held.volume.multiattach && !held.others.is_empty() {
-                    return Err(held.by_other(wish));
-                }
-                let node_uuid = id::<NodeUuid>(holder)?;
-                let (volume_type, boot_index) = ("iscsi".to_owned(), *index);
-                let target =
-                    VolumeTargetWish { node_uuid, volume_type, boot_index, volume_id: held.volume.id };
-                self.cloud.baremetal().create_volume_target(&target, permit, deadline).await?;
-                Ok(())
+                self.attach(wish, (volume.as_str(), *index), holder, permit, deadline).await
             }
             Wish::Snapshot { volume, name, keep } => {
                 self.snapshot(wish, volume.as_str(), (*name, *keep), permit, deadline).await
             }
-            Wish::PortClosed { holder, .. } => {
-                for port in self.bound(holder.as_deref(), deadline).await? {
-                    self.unbind(&port, permit, deadline).await?;
-                }
-                Ok(())
-            }
-            Wish::VifAttached { port: nic, vif, holder } => {
-                let (node, vif, nic) = (id::<NodeUuid>(holder)?, id::<PortId>(vif)?, id::<PortUuid>(nic)?);
-                let port = self.cloud.network().port(&vif, deadline).await?;
-                if let Some(other) = host(&port).filter(|host| *host != node.as_str()) {
-                    let why = Refusal::HeldByOther(format!("node {other}"));
-                    return Err(ProviderError::Refused { doing: wish.to_string(), why });
-                }
-                self.forget(wish, &port, permit, deadline).await?;
-                Ok(self.cloud.baremetal().attach_vif(&node, &vif, Some(&nic), permit, deadline).await?)
+            Wish::PortClosed { holder, .. } => self.close(holder.as_deref(), permit, deadline).await,
+            Wish::VifAttached { port, vif, holder } => {
+                self.attach_vif(wish, (&id(holder)?, &id(port)?), &id(vif)?, permit, deadline).await
             }
             Wish::Boots { holder, node, instance, image, epoch } => {
                 let target = self.node(holder.as_deref(), deadline).await?;
@@ -208,19 +140,15 @@ impl Openstack {
                     Ok(Volume { status: VolumeState::Error, .. }) => {
                         Finding::Faulty("its status is error".to_owned())
                     }
+                    Ok(volume) if matches!(check, Check::Volume(_)) => {
+                        self.backend_doubt(&volume).map_or(Finding::Fine, Finding::Unprovable)
+                    }
                     Ok(_) => Finding::Fine,
                     Err(error) if error.is_absent() => Finding::Absent(vocabulary::causes(&error)),
                     Err(error) => return Err(error.into()),
                 })
             }
-            Check::Port(port) => {
-                let nic = id::<PortUuid>(&port.port)?;
-                let found = self.cloud.baremetal().has_nic(&nic, deadline).await?;
-                Ok(match found {
-                    true => Finding::Fine,
-                    false => Finding::Absent(format!("Ironic has no port or port group {nic}")),
-                })
-            }
+            Check::Port(port) => self.check_nic(&id(&port.port)?, deadline).await,
             Check::Free(free) => Ok(match self.cloud.baremetal().node(&id(&free.node)?, deadline).await {
                 Ok(node) => self.claimant.finding(&node),
                 Err(error) if error.is_absent() => Finding::Absent(vocabulary::causes(&error)),
@@ -233,42 +161,7 @@ impl Openstack {
         }
     }
 
-    // ---- volumes
-
-    /// Who has the volume: the node, and others. Ironic attaches for the node's UUID, or for an instance that it notes at the
-    /// volume; what it has not noted there counts as another's.
-    async fn held(&self, volume: &str, holder: &str, deadline: Instant) -> Result<Held, ProviderError> {
-        let volume = id(volume)?;
-        let read = self.cloud.volumes().volume(&volume, deadline).await?;
-        let attachments = self.cloud.volumes().attachments(&volume, deadline).await?;
-        let noted = read.metadata.get(&format!("ironic_node_{holder}"));
-        let noted: Option<Value> = noted.and_then(|text| serde_json::from_str(text).ok());
-        let instance = noted.as_ref().and_then(|noted| noted.get("instance_uuid")).and_then(Value::as_str);
-        let is_own = |attachment: &Attachment| {
-            let whose = attachment.instance.as_deref();
-            whose == Some(holder) || whose.is_some() && whose == instance
-        };
-        let (own, others) = attachments.into_iter().partition(is_own);
-        Ok(Held { volume: read, own, others })
-    }
-
-    /// The node as storage knows it. Reading Ironic waits for no lock.
-    async fn peer(&self, holder: &str, deadline: Instant) -> Result<Option<Peer>, ProviderError> {
-        let node = id::<NodeUuid>(holder)?;
-        let connectors = self.cloud.baremetal().volume_connectors(Some(&node), deadline).await?;
-        Ok(Peer::new(&node, &connectors))
-    }
-
-    /// Ironic's note that the node is to have the volume.
-    async fn target(
-        &self,
-        volume: &VolumeId,
-        holder: &str,
-        deadline: Instant,
-    ) -> Result<Option<VolumeTarget>, ProviderError> {
-        let targets = self.cloud.baremetal().volume_targets(Some(&id(holder)?), deadline).await?;
-        Ok(targets.into_iter().find(|target| target.volume_id == *volume))
-    }
+    // ---- snapshots
 
     /// The snapshots of ours, the oldest first.
     async fn snapshots(
@@ -293,10 +186,7 @@ impl Openstack {
     ) -> Result<(), ProviderError> {
         let in_use = match name {
             SnapshotName::Failover(_) => {
-                let held = self.held(volume, "", deadline).await?;
-                if !held.others.is_empty() {
-                    return Err(held.by_other(wish));
-                }
+                self.ensure_unattached(wish, volume, deadline).await?;
                 false
             }
             SnapshotName::Backup(_) => true,
@@ -363,48 +253,6 @@ impl Openstack {
         }
     }
 
-    // ---- networks
-
-    async fn bound(&self, holder: Option<&str>, deadline: Instant) -> Result<Vec<Port>, ProviderError> {
-        let node = id::<NodeUuid>(holder.ok_or_else(unknown)?)?;
-        Ok(self.cloud.network().bound_to(&node, deadline).await?)
-    }
-
-    /// Unbinds the port, if it still is as it was read, and notes at it from whom it was taken: Ironic goes on noting that too.
-    async fn unbind(&self, port: &Port, permit: &dyn Permit, deadline: Instant) -> Result<(), ProviderError> {
-        let from = host(port).map(|node| (FROM.to_owned(), json!(node)));
-        let (host_id, profile) = (Some(String::new()), Some(from.into_iter().collect()));
-        let change = PortChange { host_id, profile, ..PortChange::default() };
-        self.cloud.network().update_port(&port.id, &change, port.revision_number, permit, deadline).await?;
-        Ok(())
-    }
-
-    /// Lets Ironic forget that the port was a node's. Whatever it notes it unbinds when it undeploys that node, also if the port is
-    /// another's by then; and a request that waits for the node's lock may be carried out when it is. So nobody else gets the
-    /// port before, and nothing is sent while the node is locked.
-    async fn forget(
-        &self,
-        wish: &Wish,
-        port: &Port,
-        permit: &dyn Permit,
-        deadline: Instant,
-    ) -> Result<(), ProviderError> {
-        let Some(from) = port.profile.get(FROM).and_then(Value::as_str) else { return Ok(()) };
-        let (from, baremetal) = (id::<NodeUuid>(from)?, self.cloud.baremetal());
-        let noted = match baremetal.vifs(&from, deadline).await {
-            Err(error) if error.is_absent() => return Ok(()),
-            noted => noted?,
-        };
-        if !noted.contains(&port.id) {
-            return Ok(());
-        }
-        if let Some(holder) = baremetal.node(&from, deadline).await?.reservation {
-            let why = format!("node {from}, from which it is to be detached, is locked by {holder}");
-            return Err(ProviderError::Refused { doing: wish.to_string(), why: Refusal::DeviceRefused(why) });
-        }
-        Ok(baremetal.detach_vif(&from, &port.id, permit, deadline).await?)
-    }
-
     // ---- deployments
 
     async fn node(&self, holder: Option<&str>, deadline: Instant) -> Result<Node, ProviderError> {
@@ -443,29 +291,14 @@ impl Openstack {
                 return Err(ProviderError::Refused { doing: wish.to_string(), why });
             }
         }
+        let network_data = self.network_data(&node.uuid, deadline).await.map_err(unsent(wish))?;
         let baremetal = self.cloud.baremetal();
         let info =
             deployment.instance_info.iter().map(|(key, text)| (key.clone(), json!(order.filled(text))));
         let extra = [(MARK.to_owned(), json!(mark))].into();
         baremetal.set_instance(&node.uuid, &info.collect(), &extra, permit, deadline).await?;
-        let target = ProvisionTarget::Active(Some(order.drive(deployment)));
+        let target = ProvisionTarget::Active(Some(order.drive(deployment, network_data)));
         Ok(baremetal.set_provision(&node.uuid, &target, permit, deadline).await?)
-    }
-}
-
-impl Held {
-    fn reading(&self) -> String {
-        let whose = |it: &Attachment| it.instance.clone().unwrap_or_else(|| format!("attachment {}", it.id));
-        let all: Vec<String> = self.own.iter().chain(&self.others).map(whose).collect();
-        match all.is_empty() {
-            true => format!("{:?}, nobody has it", self.volume.status),
-            false => format!("{:?}, attached for {}", self.volume.status, all.join(", ")),
-        }
-    }
-
-    /// The refusal, naming who has it.
-    fn by_other(&self, wish: &Wish) -> ProviderError {
-        ProviderError::Refused { doing: wish.to_string(), why: Refusal::HeldByOther(self.reading()) }
     }
 }
 
@@ -486,11 +319,11 @@ impl Order<'_> {
     }
 
     /// What the node's agent reads to know what it runs, and cloud-init to set it up.
-    fn drive(&self, deployment: &Deployment) -> ConfigDrive {
+    fn drive(&self, deployment: &Deployment, network_data: BTreeMap<String, Value>) -> ConfigDrive {
         let ha = json!({ "instance": self.instance, "epoch": self.epoch, "node": self.node });
         let meta_data = [("name".to_owned(), json!(self.instance)), ("ha".to_owned(), ha)].into();
         let user_data = deployment.user_data.as_ref().map(|text| self.filled(text));
-        ConfigDrive { meta_data, network_data: BTreeMap::new(), user_data }
+        ConfigDrive { meta_data, network_data, user_data }
     }
 }
 
@@ -531,14 +364,22 @@ async fn next_look(asked: Instant, until: Instant) -> bool {
     true
 }
 
-/// Where the port is bound.
-fn host(port: &Port) -> Option<&str> {
-    port.host_id.as_deref().filter(|host| !host.is_empty())
+/// Isolation that reads as wished: proven, unless there is a reason to doubt the reading.
+fn isolated(reading: String, doubt: Option<String>) -> State {
+    match doubt {
+        Some(why) => State::unprovable(reading, why),
+        None => State::new(true, reading),
+    }
 }
 
 /// A name that becomes part of a path.
 fn id<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, ProviderError> {
     text.parse().map_err(|error: T::Err| ProviderError::Configuration(error.to_string()))
+}
+
+/// For a reading that failed before any change was sent: there is no result to wait for.
+fn unsent(wish: &Wish) -> impl FnOnce(ProviderError) -> ProviderError {
+    move |error| ProviderError::Refused { doing: wish.to_string(), why: error.into_refusal() }
 }
 
 fn unknown() -> ProviderError {

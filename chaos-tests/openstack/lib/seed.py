@@ -61,12 +61,12 @@ def volume():
     t, p = token('failover', 'service')
     C, H = f'{U["cinder"]}/v3/{p}', {'X-Auth-Token': t, 'OpenStack-API-Version': 'volume 3.71'}
     have = {x['name'] for x in call('GET', C + '/types', H)['volume_types']}
-    for n, spec in (('filetgt', {}), ('filetgt-multi', {'multiattach': '<is> True'})):
+    for n, spec in (('filetgt', {}), ('filetgt-multi', {'multiattach': '<is> True'}), ('tgtadm', {})):
         if n not in have:
-            call('POST', C + '/types', H, {'volume_type': {'name': n, 'extra_specs': dict(spec, volume_backend_name='filetgt')}})
+            call('POST', C + '/types', H, {'volume_type': {'name': n, 'extra_specs': dict(spec, volume_backend_name=n.split('-')[0])}})
     # A volume that is made before the scheduler knows of a back end is in error for good.
     for _ in range(300):
-        if call('GET', C + '/scheduler-stats/get_pools', H)['pools']:
+        if len(call('GET', C + '/scheduler-stats/get_pools', H)['pools']) == 2:
             return
         time.sleep(1)
     raise SystemExit('cinder-volume did not come up')
@@ -109,7 +109,7 @@ RUNBOOKS = {'CUSTOM_CLEANS': '0x0a 0x44 0x00 0x00 0xe0 0x43 0x4c 0x45 0x41 0x4e 
 CLEANED = 'CUSTOM_CLEANED'  # the trait of nodes that these are for
 
 
-def ironic(version='1.99'):
+def ironic(version='1.90'):
     return U['ironic'] + '/v1', {'X-Auth-Token': token('failover', 'service')[0], 'X-OpenStack-Ironic-API-Version': version}
 
 
@@ -128,7 +128,8 @@ def runbook(node, name):
 
 
 def nodes(n_redfish, n_ipmi, n_pxe):
-    runbooks()
+    if n_pxe:
+        runbooks()
     I, H = ironic()
     specs = []
     for i in range(1, n_redfish + 1):
@@ -145,14 +146,26 @@ def nodes(n_redfish, n_ipmi, n_pxe):
             kind = dict(name=f'pxe{i - n_ipmi}', deploy_interface='ramdisk', boot_interface='ipxe', storage_interface='cinder', resource_class='bm.pxe',
                 vendor_interface='ipmitool', automated_clean=True, properties=dict(capabilities='iscsi_boot:true'))
         specs.append(dict(kind, driver='fake-hardware', power_interface='ipmitool', management_interface='ipmitool', network_interface='neutron', driver_info=bmc))
+    fake = dict(driver='fake-hardware', resource_class='bm.fake', **{f'{kind}_interface': 'fake' for kind in ('power', 'management', 'boot', 'deploy')})
+    specs += [dict(fake, name='flat1', network_interface='flat'), dict(fake, name='bond1', network_interface='neutron'),
+        dict(fake, name='san1', storage_interface='cinder'), dict(fake, name='san2', storage_interface='cinder')]
+    # All others belong to the project that enrolls them, `service`.
+    demo = token('demo', 'demo')[1]
+    owners = dict(rf2=demo, pxe2=demo, pxe3=demo, flat1=None)
     for k, s in enumerate(specs, 1):
         if requests.get(f'{I}/nodes/{s["name"]}', headers=H, timeout=60).status_code == 404:
             u = call('POST', I + '/nodes', H, s)['uuid']
-            call('POST', I + '/ports', H, dict(node_uuid=u, address=f'52:54:00:aa:00:{k:02x}', physical_network='physnet1', pxe_enabled=True,
+            group = {}
+            if s['name'] == 'bond1':
+                group['portgroup_uuid'] = call('POST', I + '/portgroups', H, dict(node_uuid=u, address='52:54:00:bb:00:01'))['uuid']
+            call('POST', I + '/ports', H, dict(group, node_uuid=u, address=f'52:54:00:aa:00:{k:02x}', physical_network='physnet1', pxe_enabled=True,
                  local_link_connection=dict(switch_id='52:54:00:00:00:01', port_id=f'Ethernet{k}', switch_info='sw0')))
             call('POST', I + '/volume/connectors', H, dict(node_uuid=u, type='iqn', connector_id=f'iqn.2026-01.test:{s["name"]}'))
             traits = [f'CUSTOM_RACK_{"AB"[k % 2]}'] + [CLEANED] * s.get('automated_clean', False)
             call('PUT', f'{I}/nodes/{u}/traits', H, dict(traits=traits))
+            if s['name'] in owners:
+                owner = owners[s['name']]
+                call('PATCH', f'{I}/nodes/{u}', H, [dict(op='add', path='/owner', value=owner) if owner else dict(op='remove', path='/owner')])
     pending = {s['name'] for s in specs}
     end = time.time() + 60 + 30 * len(specs)
     while pending and time.time() < end:

@@ -21,6 +21,7 @@ pub(super) fn inventory(
     let mut text = format!(
         "[[provider]]\nname = \"{CLOUD}\"\nkind = \"openstack\"\nkeystone = \"{keystone}\"\n\
          user = {{ by = \"password\", name = \"failover\", project = \"service\" }}\nsecret = \"{PASSWORD}\"\n\
+         trust = {{ volume_backends = [\"testbed@filetgt\"], port_unbinding = true }}\n\
          [provider.deployments.{}]\ninstance_info = {{ boot_iso = \"{images}/img.iso\" }}\n\
          [provider.deployments.{}]\ninstance_info = {{ kernel = \"{images}/kernel\", ramdisk = \"{images}/ramdisk\", \
          kernel_append_params = \"ha.instance={{instance}} ha.epoch={{epoch}}\" }}\n",

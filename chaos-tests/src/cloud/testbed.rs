@@ -288,6 +288,7 @@ impl Testbed {
         self.unclaim(&claim).await?;
         let name = "somebody-elses".to_owned();
         let wish = AllocationWish {
+            owner: read.owner,
             uuid: None,
             name: allocation(&name)?,
             resource_class: read.resource_class.unwrap_or_default(),

@@ -208,6 +208,16 @@ async fn what_ironic_has_noted_is_no_proof_and_what_it_was_seen_to_do_is() {
 }
 
 #[tokio::test]
+async fn a_fake_power_interface_proves_nothing() {
+    let (desk, driver) = ironic(None).await;
+    note(&desk, &json!({ "power_interface": "fake" }));
+    let outcome = fenced(&driver, SHORT).await;
+    assert!(!matches!(outcome, Outcome::Done(_)), "{outcome:?}");
+    let why = driver.look(within(PATIENCE)).await.unwrap_err().to_string();
+    assert!(why.contains("power_interface=fake"), "{why}");
+}
+
+#[tokio::test]
 async fn maintenance_of_somebody_else_is_left_as_it_is() {
     let (desk, driver) = ironic(None).await;
     note(&desk, &json!({ "maintenance": true, "maintenance_reason": "new fans" }));

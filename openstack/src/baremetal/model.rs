@@ -8,7 +8,7 @@ use super::*;
 use crate::ids::AllocationUuid;
 
 /// What is read of a node.
-pub(super) const NODE_FIELDS: [&str; 23] = [
+pub(super) const NODE_FIELDS: [&str; 24] = [
     "uuid",
     "name",
     "driver",
@@ -31,6 +31,7 @@ pub(super) const NODE_FIELDS: [&str; 23] = [
     "retired",
     "storage_interface",
     "network_interface",
+    "power_interface",
     "extra",
 ];
 
@@ -82,6 +83,8 @@ pub struct Node {
     pub storage_interface: Option<String>,
     /// How networks come to it: `neutron`, `flat`, `noop`.
     pub network_interface: Option<String>,
+    /// How it is switched: `redfish`, `ipmitool`, `fake`, ...
+    pub power_interface: Option<String>,
     /// What its users note of it.
     #[serde(default)]
     pub extra: BTreeMap<String, Value>,
@@ -309,6 +312,15 @@ pub struct BootDevice {
     pub persistent: Option<bool>,
 }
 
+/// What a VIF can be attached to: a physical NIC or a port group.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub struct Nic {
+    pub uuid: PortUuid,
+    pub node_uuid: NodeUuid,
+    #[serde(skip)]
+    pub is_group: bool,
+}
+
 /// A physical NIC of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct NodePort {
@@ -456,6 +468,9 @@ pub struct AllocationWish {
     /// A name that is unique: who makes the claim twice is told so.
     pub name: AllocationName,
     pub resource_class: String,
+    /// Only nodes that this project owns or leases are considered. Absent: the token's project, or any before Ironic 2024.1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub owner: Option<ProjectId>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub traits: BTreeSet<String>,
     /// One of these; empty: any.

@@ -418,6 +418,7 @@ async fn a_spare_is_claimed_once_gets_a_port_is_deployed_and_undeployed() {
     let ids = [("node", node.as_str())];
 
     let claim = |number: &str| AllocationWish {
+        owner: None,
         uuid: None,
         name: format!("failover-{}-{number}", std::process::id()).parse().unwrap(),
         resource_class: "bm.ipmi".to_owned(),
@@ -459,8 +460,8 @@ async fn a_spare_is_claimed_once_gets_a_port_is_deployed_and_undeployed() {
     let port = bed.new_port().await;
     let nic = baremetal.ports(Some(&node), within(60)).await.unwrap().remove(0).uuid;
     let noted = [("node", node.as_str()), ("port", port.as_str()), ("nic", nic.as_str())];
-    let read = baremetal.has_nic(&nic, within(60));
-    assert!(bed.recorder.record("nic", "A NIC is there.", &noted, read).await.unwrap());
+    let read = baremetal.nic(&nic, within(60));
+    let nic = bed.recorder.record("nic", "A NIC is there.", &noted, read).await.unwrap().unwrap();
     let attached = baremetal.attach_vif(&node, &port, Some(&nic), &Leave, within(120));
     bed.recorder.record("vif_attach", "A port is attached.", &noted, attached).await.unwrap();
     let read = baremetal.vifs(&node, within(60));

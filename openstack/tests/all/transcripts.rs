@@ -166,7 +166,7 @@ async fn a_cloud_is_entered_with_another_token() {
 async fn nodes_are_read() {
     let nodes =
         plays!("nodes", |player, cloud| cloud.baremetal().nodes(&NodeFilter::default(), within(5))).unwrap();
-    assert_eq!(nodes.len(), 7, "in pages of three");
+    assert_eq!(nodes.len(), 14, "in pages of three");
     assert!(
         nodes
             .iter()
@@ -310,17 +310,15 @@ async fn a_lock_is_waited_for_and_told() {
 
 #[tokio::test]
 async fn a_vif_is_attached_and_detached() {
-    assert!(
-        plays!("nic", |player, cloud| cloud.baremetal().has_nic(&player.id("nic"), within(5))).unwrap(),
-        "it is there"
-    );
+    let nic =
+        plays!("nic", |player, cloud| cloud.baremetal().nic(&player.id("nic"), within(5))).unwrap().unwrap();
     let bound =
         plays!("ports_bound", |player, cloud| cloud.network().bound_to(&player.id("node"), within(5)));
     assert_eq!(bound.unwrap().len(), 1);
     plays!("vif_attach", |player, cloud| cloud.baremetal().attach_vif(
         &player.id("node"),
         &player.id("port"),
-        Some(&player.id("nic")),
+        Some(&Nic { uuid: player.id("nic"), ..nic }),
         &Leave,
         within(5)
     ))
@@ -410,6 +408,7 @@ async fn a_node_is_told_which_volumes_it_has() {
 async fn a_spare_is_claimed_once() {
     let player = Player::of("allocation_create").await;
     let wish = AllocationWish {
+        owner: None,
         uuid: None,
         name: player.id("allocation"),
         resource_class: "bm.ipmi".to_owned(),

@@ -56,7 +56,7 @@ pub(crate) struct Answered {
 }
 
 pub(crate) fn testdata() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("testdata")
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../openstack/testdata")
 }
 
 impl Transcript {

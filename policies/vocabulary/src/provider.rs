@@ -77,7 +77,38 @@ pub enum ProviderKind {
         secret: Sealed,
         /// What it can deploy, by name.
         deployments: BTreeMap<String, Deployment>,
+        trust: CloudTrust,
     },
+}
+
+/// Where the operator vouches that a cloud's records are enforced. Cinder and Neutron report their databases, not the storage or
+/// the switch, so isolation that is not listed here is requested but proves nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct CloudTrust {
+    /// Cinder back ends (`host@backend`) that end a detached initiator's sessions and refuse its next login.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub volume_backends: BTreeSet<String>,
+    /// Unbinding a Neutron port takes a node with `network_interface = neutron` off the network.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub port_unbinding: bool,
+}
+
+impl CloudTrust {
+    pub fn is_empty(&self) -> bool {
+        *self == CloudTrust::default()
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let is_bad = |name: &String| is_long(name) || !name.contains('@') || name.contains('#');
+        if self.volume_backends.len() > LIST_MAX || self.volume_backends.iter().any(is_bad) {
+            return Err(format!(
+                "trust.volume_backends takes up to {LIST_MAX} names of the form host@backend, without #pool; \
+                 `openstack volume service list` shows them"
+            ));
+        }
+        Ok(())
+    }
 }
 
 /// What a cloud deploys. In each text `{node}`, `{instance}` and `{epoch}` are filled in.
@@ -256,6 +287,8 @@ enum ProviderDocument {
         secret: Sealed,
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         deployments: BTreeMap<String, Deployment>,
+        #[serde(default, skip_serializing_if = "CloudTrust::is_empty")]
+        trust: CloudTrust,
     },
 }
 
@@ -302,7 +335,7 @@ impl ProviderKind {
                 }
             }
             ProviderKind::Iscsi { url, ca, .. } => check_url("url", "https://host:port", url, ca.as_ref()),
-            ProviderKind::Openstack { cloud, deployments, .. } => {
+            ProviderKind::Openstack { cloud, deployments, trust, .. } => {
                 let pairs = deployments.values().flat_map(|it| &it.instance_info);
                 let mut texts = pairs.flat_map(|(key, value)| [key, value]).chain(deployments.keys());
                 if deployments.len() > IMAGES_MAX || texts.any(|text| is_long(text)) {
@@ -314,6 +347,7 @@ impl ProviderKind {
                 if data.any(|text| text.len() > USER_DATA_MAX) {
                     return Err(format!("user_data has more than {USER_DATA_MAX} bytes"));
                 }
+                trust.check()?;
                 cloud.check()
             }
             ProviderKind::Ovsdb { park_vlan, .. } if !(1..=4094).contains(park_vlan) => {
@@ -388,9 +422,10 @@ impl From<ProviderDocument> for Provider {
                 user,
                 secret,
                 deployments,
+                trust,
             } => {
                 let cloud = CloudAccess { keystone, ca, region, interface, user };
-                Provider { name, kind: ProviderKind::Openstack { cloud, secret, deployments } }
+                Provider { name, kind: ProviderKind::Openstack { cloud, secret, deployments, trust } }
             }
         }
     }
@@ -412,7 +447,7 @@ impl From<Provider> for ProviderDocument {
                 ProviderDocument::Exec { name, program, settings, secret }
             }
             ProviderKind::Iscsi { url, ca, token } => ProviderDocument::Iscsi { name, url, ca, token },
-            ProviderKind::Openstack { cloud, secret, deployments } => {
+            ProviderKind::Openstack { cloud, secret, deployments, trust } => {
                 let CloudAccess { keystone, ca, region, interface, user } = cloud;
                 ProviderDocument::Openstack {
                     name,
@@ -423,6 +458,7 @@ impl From<Provider> for ProviderDocument {
                     user,
                     secret,
                     deployments,
+                    trust,
                 }
             }
         }

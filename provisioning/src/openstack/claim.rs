@@ -1,10 +1,10 @@
 //! A spare that Ironic keeps for us: an allocation, which Ironic makes in one transaction, of that node alone.
 //!
-//! Why it exists: whoever deploys by allocations (Nova, Metal3, another cluster of ours) is refused a node that has one. What it never does:
+//! Why it exists: an allocation sets the node's `instance_uuid`, so Nova and other allocations are refused it. What it never does:
 //! give a node back that it has claimed. Undeploying the node ends the claim.
 
 use super::*;
-use ::openstack::{Allocation, AllocationName, AllocationState, AllocationUuid, AllocationWish};
+use ::openstack::{Allocation, AllocationName, AllocationState, AllocationUuid, AllocationWish, ProjectId};
 use std::collections::BTreeSet;
 use vocabulary::Millis;
 
@@ -92,7 +92,7 @@ impl Openstack {
         if let Some(why) = self.claimant.in_use(&node) {
             return Err(refused(Refusal::DeviceRefused(why)));
         }
-        let Some(resource_class) = node.resource_class else {
+        let Some(resource_class) = node.resource_class.clone() else {
             let command = format!("openstack baremetal node set --resource-class CLASS {}", node.uuid);
             let why = format!("nobody can claim it, for it has no resource class in Ironic: `{command}`");
             return Err(refused(Refusal::DeviceRefused(why)));
@@ -106,8 +106,9 @@ impl Openstack {
                     uuid: Some(id::<AllocationUuid>(&uuid)?),
                     name: id(&format!("ha-{name}-{short}"))?,
                     resource_class,
+                    owner: self.claim_owner(&node, deadline).await?,
                     traits: BTreeSet::new(),
-                    candidate_nodes: vec![node.uuid],
+                    candidate_nodes: vec![node.uuid.clone()],
                     extra: [("ha_cluster".to_owned(), json!(self.claimant.0))].into(),
                 };
                 baremetal.create_allocation(&wish, permit, deadline).await?
@@ -122,11 +123,26 @@ impl Openstack {
         baremetal.delete_allocation(&id(&uuid)?, permit, deadline).await?;
         if is_decided {
             let why = claim.last_error.unwrap_or_else(|| "Ironic does not say why".to_owned());
-            return Err(refused(Refusal::DeviceRefused(format!("it could not be claimed: {why}"))));
+            let advice = match node.owner.or(node.lessee) {
+                Some(_) => String::new(),
+                None => format!(
+                    " (from 2024.1 on Ironic allocates only nodes with an owner or a lessee: \
+                     `openstack baremetal node set --owner PROJECT_ID {holder}`)"
+                ),
+            };
+            return Err(refused(Refusal::DeviceRefused(format!("it could not be claimed: {why}{advice}"))));
         }
         // A conductor that died, or whose database failed it, leaves a claim so for good.
         tracing::warn!(node = %name, claim = uuid, %waited, "Ironic does not decide about a claim, which is taken back");
         Ok(())
+    }
+
+    /// The project to claim the node for, unless that is our own. Ironic considers only nodes that the allocation's owner owns or leases
+    /// (`_candidate_nodes` in ironic/conductor/allocations.py), and naming another project takes more rights.
+    async fn claim_owner(&self, node: &Node, deadline: Instant) -> Result<Option<ProjectId>, ProviderError> {
+        let ours = self.cloud.admission(deadline).await?.project;
+        let is_ours = ours.is_some() && (ours == node.owner || ours == node.lessee);
+        Ok(node.owner.as_ref().or(node.lessee.as_ref()).filter(|_| !is_ours).cloned())
     }
 
     /// Our claim, if there is one. One that has failed is none.

@@ -4,8 +4,10 @@
 //! lease ends; each row for each kind of change.
 //! Why it exists: a new provider adds a device here and inherits every row.
 
+mod clouds;
 mod sites;
 
+use crate::device::mood::{LIO, Mood};
 use crate::device::{Device, Face, Script, cloud};
 use crate::{Always, is_done};
 use provisioning::{Backend, Provider, Stage, Us, Wish, carry_out, check};
@@ -15,11 +17,12 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use vocabulary::{
-    Action, BackupId, Boot, Check, CloudAccess, CloudInterface, CloudNode, CloudUser, Deployment, Doubt,
-    Effect, Epoch, Finding, LogIndex, NodeId, Outcome, Permit, PlanId, ProviderId, ProviderKind, Refusal,
-    Sealed, SnapshotName, SwitchPort, Volume, VolumeId,
+    Action, BackupId, Boot, Check, CloudAccess, CloudInterface, CloudNode, CloudTrust, CloudUser, Deployment,
+    Doubt, Effect, Epoch, Finding, LogIndex, NodeId, Outcome, Permit, PlanId, ProviderId, ProviderKind,
+    Refusal, Sealed, Seen, SnapshotName, SwitchPort, Volume, VolumeId,
 };
 
+const CLOUD: Face = Face::Cloud(Mood::Flamingo);
 const INITIATOR: &str = "iqn.n1";
 
 /// Long enough for a loaded machine, and shorter than any limit of our clients on one answer (15 s): what is waited for in vain ends
@@ -52,7 +55,20 @@ fn cases() -> Vec<(Face, Action)> {
     };
     let all = by(Face::Rack, |_| true).chain(by(Face::Ovsdb, switches)).chain(by(Face::Exec, |_| true));
     let all = all.chain(by(Face::Iscsi, stores));
-    all.chain(cloud_actions().into_iter().map(|action| (Face::Cloud, action))).collect()
+    let cloud = |mood| cloud_actions().into_iter().map(move |action| (Face::Cloud(mood), action));
+    all.chain(Mood::ALL.into_iter().flat_map(cloud)).collect()
+}
+
+/// Done, and claimed as proof exactly where the device gives one.
+fn succeeded(device: &Device, action: &Action, outcome: &Outcome) -> bool {
+    match is_unprovable(device.face(), action) {
+        true => matches!(outcome, Outcome::Done(Seen::Asked(_))),
+        false => is_done(outcome),
+    }
+}
+
+fn is_unprovable(face: Face, action: &Action) -> bool {
+    matches!((face, action), (Face::Cloud(mood), Action::Revoke { .. } | Action::ClosePort { .. }) if !mood.isolates())
 }
 
 /// A change under way, at a device of its own.
@@ -96,8 +112,9 @@ async fn in_vain(device: &Device, action: &Action) -> Outcome {
 fn known_as(face: Face, action: &Action) -> &'static str {
     match face {
         Face::Rack | Face::Ovsdb | Face::Exec | Face::Iscsi => INITIATOR,
-        Face::Cloud if matches!(action, Action::Clean { .. }) => cloud::FENCED,
-        Face::Cloud => cloud::NODE,
+        Face::Cloud(_) if matches!(action, Action::Revoke { .. }) => cloud::ACTIVE,
+        Face::Cloud(_) if matches!(action, Action::Clean { .. }) => cloud::FENCED,
+        Face::Cloud(_) => cloud::NODE,
     }
 }
 
@@ -107,7 +124,8 @@ fn cloud_kind(url: &str) -> ProviderKind {
     let cloud = CloudAccess { keystone, ca: None, region: None, interface, user };
     let instance_info = [("boot_iso".to_owned(), "http://images/{instance}.iso".to_owned())].into();
     let deployments = [("golden".to_owned(), Deployment { instance_info, user_data: None })].into();
-    ProviderKind::Openstack { cloud, secret: Sealed("sealed:".to_owned()), deployments }
+    let trust = CloudTrust { volume_backends: [LIO.to_owned()].into(), port_unbinding: true };
+    ProviderKind::Openstack { cloud, secret: Sealed("sealed:".to_owned()), deployments, trust }
 }
 
 fn cloud_actions() -> Vec<Action> {
@@ -181,7 +199,7 @@ fn backend(device: &Device) -> Backend {
         Face::Ovsdb => ProviderKind::Ovsdb { url: device.url(), park_vlan: 4000, tls: None },
         Face::Exec => exec_kind(),
         Face::Iscsi => iscsi_kind(&device.url(), None),
-        Face::Cloud => cloud_kind(&device.url()),
+        Face::Cloud(_) => cloud_kind(&device.url()),
     };
     Backend::from_config(&kind, b"token", Us { cluster: "c1", programs: &device.programs() }).unwrap()
 }
@@ -195,8 +213,10 @@ async fn run(device: &Device, action: &Action, token: u64, permit: &dyn Permit, 
 async fn acting_twice_is_acting_once() {
     for (face, action) in cases() {
         let device = Device::start(face, Script::Obey).await;
-        assert!(is_done(&run(&device, &action, 7, &Always, PATIENCE).await), "{action}");
-        assert!(is_done(&run(&device, &action, 7, &Always, PATIENCE).await), "{action}");
+        let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        assert!(succeeded(&device, &action, &outcome), "{face:?}, {action}: {outcome:?}");
+        let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        assert!(succeeded(&device, &action, &outcome), "{face:?}, {action}: {outcome:?}");
         assert_eq!(device.changes(), 1, "{action}: the second time it was seen to be there");
     }
 }
@@ -215,7 +235,7 @@ async fn looking_changes_nothing() {
 #[tokio::test]
 async fn an_older_token_is_refused() {
     // A cloud's services take no tokens: what they compare is revisions, and who has a volume.
-    for (face, action) in cases().into_iter().filter(|(face, _)| *face != Face::Cloud) {
+    for (face, action) in cases().into_iter().filter(|(face, _)| !matches!(face, Face::Cloud(_))) {
         let device = Device::start(face, Script::SeenToken(LogIndex(9))).await;
         let old = Refusal::TokenTooOld { ours: LogIndex(8), newest: LogIndex(9) };
         assert_eq!(run(&device, &action, 8, &Always, PATIENCE).await, Outcome::Refused(old), "{action}");
@@ -241,7 +261,13 @@ async fn a_device_that_hangs_after_the_request_leaves_doubt() {
 async fn a_change_whose_answer_was_lost_is_found_by_looking() {
     for (face, action) in cases() {
         let device = Device::start(face, Script::ObeyAndDropTheConnection).await;
-        assert!(is_done(&run(&device, &action, 7, &Always, PATIENCE).await), "{action}");
+        let mut outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        if is_unprovable(face, &action) {
+            // A reading that proves nothing cannot stand in for the answer: it takes the planner's next try.
+            assert!(matches!(outcome, Outcome::Unknown(Doubt::NoAnswer { .. })), "{action}: {outcome:?}");
+            outcome = run(&device, &action, 7, &Always, PATIENCE).await;
+        }
+        assert!(succeeded(&device, &action, &outcome), "{face:?}, {action}: {outcome:?}");
         assert_eq!(device.changes(), 1, "{action}: nothing sends it again by itself");
     }
 }
@@ -250,7 +276,7 @@ async fn a_change_whose_answer_was_lost_is_found_by_looking() {
 async fn a_deployment_that_a_cloud_has_lost_is_told_long_before_the_time_is_over() {
     let mut actions = cloud_actions().into_iter();
     let deploys = actions.find(|action| matches!(action, Action::SetBoot { .. })).unwrap();
-    let device = Device::start(Face::Cloud, Script::Lose).await;
+    let device = Device::start(CLOUD, Script::Lose).await;
     let (outcome, ()) = tokio::join!(
         run(&device, &deploys, 7, &Always, PATIENCE * 10),
         time_runs_out(|| device.looks_since() > 0)
@@ -268,7 +294,7 @@ async fn a_deployment_that_a_cloud_has_lost_is_told_long_before_the_time_is_over
 async fn a_fenced_node_that_its_cloud_has_noted_as_on_is_switched_off_before_it_is_cleaned() {
     let mut actions = cloud_actions().into_iter();
     let cleans = actions.find(|action| matches!(action, Action::Clean { .. })).unwrap();
-    let device = Device::start(Face::Cloud, Script::ForgotToSwitchOff).await;
+    let device = Device::start(CLOUD, Script::ForgotToSwitchOff).await;
     assert!(is_done(&run(&device, &cleans, 7, &Always, PATIENCE).await));
 }
 
@@ -295,9 +321,9 @@ async fn an_acknowledgement_is_no_proof() {
 
 #[tokio::test]
 async fn a_change_that_takes_its_time_is_waited_for() {
-    for Row { action, outcome, .. } in begin(Script::ObeyAfterLooks(5)).await {
+    for Row { device, action, outcome } in begin(Script::ObeyAfterLooks(5)).await {
         let outcome = outcome.await.unwrap();
-        assert!(is_done(&outcome), "{action}: {outcome:?}");
+        assert!(succeeded(&device, &action, &outcome), "{action}: {outcome:?}");
     }
 }
 
@@ -332,7 +358,10 @@ async fn the_lease_is_asked_at_the_start_and_right_before_sending() {
 
 #[tokio::test]
 async fn nobody_at_the_address_means_that_nothing_happened() {
-    for (face, action) in cases() {
+    // A cloud that is not there has no mood.
+    for (face, action) in
+        cases().into_iter().filter(|(face, _)| *face == CLOUD || !matches!(face, Face::Cloud(_)))
+    {
         let device = Device::gone(face);
         let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
         assert!(
@@ -365,7 +394,7 @@ async fn a_volume_that_another_holds_is_neither_kept_nor_attached() {
 
 #[tokio::test]
 async fn a_cloud_takes_nothing_from_anybody_but_the_node() {
-    let device = Device::start(Face::Cloud, Script::HeldByOther).await;
+    let device = Device::start(CLOUD, Script::HeldByOther).await;
     let actions = cloud_actions();
     let [_, _, attach, vif, snapshot, ..] = actions.as_slice() else { panic!("{actions:?}") };
     for action in [attach, vif, snapshot] {
@@ -392,7 +421,7 @@ async fn a_cloud_takes_nothing_from_anybody_but_the_node() {
 /// Ironic unbinds what it notes, whoever has it by then.
 #[tokio::test]
 async fn nobody_gets_a_port_that_ironic_still_notes_for_a_locked_node() {
-    let device = Device::start(Face::Cloud, Script::KeepSessions).await;
+    let device = Device::start(CLOUD, Script::KeepSessions).await;
     let vif = cloud_actions().remove(3);
     let outcome = run(&device, &vif, 7, &Always, PATIENCE).await;
     let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{outcome:?}") };
@@ -404,7 +433,7 @@ async fn nobody_gets_a_port_that_ironic_still_notes_for_a_locked_node() {
 #[tokio::test]
 async fn what_a_cloud_could_not_make_is_refused_and_leaves_nothing() {
     for action in [cloud_actions().remove(4), cloud_actions().remove(6)] {
-        let device = Device::start(Face::Cloud, Script::Fails).await;
+        let device = Device::start(CLOUD, Script::Fails).await;
         let outcome = run(&device, &action, 7, &Always, PATIENCE).await;
         let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{action}: {outcome:?}") };
         assert!(why.contains("error"), "{why}");
@@ -416,7 +445,7 @@ async fn what_a_cloud_could_not_make_is_refused_and_leaves_nothing() {
 
 #[tokio::test]
 async fn a_claim_that_came_too_late_is_refused_and_not_in_the_way() {
-    let (device, claim) = (Device::start(Face::Cloud, Script::Fails).await, cloud_actions().remove(8));
+    let (device, claim) = (Device::start(CLOUD, Script::Fails).await, cloud_actions().remove(8));
     for _ in 0..2 {
         let why = "it could not be claimed: none of the requested nodes are available".to_owned();
         let outcome = run(&device, &claim, 7, &Always, PATIENCE).await;
@@ -427,12 +456,12 @@ async fn a_claim_that_came_too_late_is_refused_and_not_in_the_way() {
 
 #[tokio::test]
 async fn a_backup_is_made_of_a_volume_that_somebody_has() {
-    for face in [Face::Iscsi, Face::Cloud] {
+    for face in [Face::Iscsi, CLOUD] {
         let device = Device::start(face, Script::HeldByOther).await;
-        let backup = if face == Face::Cloud { cloud_actions() } else { actions() }.remove(6);
+        let backup = if face == CLOUD { cloud_actions() } else { actions() }.remove(6);
         // The storage host says itself whether it can.
         let outcome = run(&device, &backup, 7, &Always, PATIENCE).await;
-        assert_eq!(is_done(&outcome), face == Face::Cloud, "{outcome:?}");
+        assert_eq!(is_done(&outcome), face == CLOUD, "{outcome:?}");
     }
     let told = Device::start(Face::Exec, Script::Obey).await;
     assert!(is_done(&run(&told, &actions().remove(6), 7, &Always, PATIENCE).await));
@@ -450,7 +479,7 @@ async fn a_cloud_says_what_it_has() {
         free(cloud::NODE),
         Check::Boot(Boot { provider: provider(), image: "golden".to_owned() }),
     ];
-    let device = Device::start(Face::Cloud, Script::Obey).await;
+    let device = Device::start(CLOUD, Script::Obey).await;
     assert_eq!(found(&device, &free(cloud::NODE), PATIENCE).await, Finding::Unclaimed);
     assert!(is_done(&run(&device, &cloud_actions().remove(8), 7, &Always, PATIENCE).await));
     for asked in &checks {
@@ -458,7 +487,7 @@ async fn a_cloud_says_what_it_has() {
     }
     let used = found(&device, &free(cloud::FENCED), PATIENCE).await;
     assert_eq!(used, Finding::Faulty("it is Active, in maintenance".to_owned()));
-    let device = Device::start(Face::Cloud, Script::HasNothing).await;
+    let device = Device::start(CLOUD, Script::HasNothing).await;
     for asked in &checks[..3] {
         let finding = found(&device, asked, PATIENCE).await;
         assert!(matches!(finding, Finding::Absent(_)), "{asked}: {finding:?}");

@@ -256,6 +256,19 @@ async fn what_was_imported_is_no_difference_and_what_is_ours_is_kept() {
 }
 
 #[tokio::test]
+async fn an_instance_on_a_spare_of_another_project_keeps_its_tenant() {
+    let (provider, survey) = surveyed(&three(), "none").await;
+    let found = Differences::between(&survey, &cluster(&provider, &Documents::default()));
+    let state = cluster(&provider, &found.additions);
+    let mut shelf = three();
+    let node = shelf.of("nodes", 0);
+    (node["owner"], node["extra"]) = (json!("p2"), json!({ "ha_boots": "web-0 e2" }));
+    node["instance_info"]["display_name"].take();
+    let (_, moved) = surveyed(&shelf, "none").await;
+    assert_eq!(told(&Differences::between(&moved, &state)), Vec::<String>::new());
+}
+
+#[tokio::test]
 async fn what_the_cloud_has_no_more_is_gone_but_what_it_cannot_tell_is_not() {
     let (provider, survey) = surveyed(&three(), "available").await;
     let state = cluster(

@@ -1,5 +1,7 @@
 //! The cloud as a provider, against real Keystone, Ironic, Neutron and Cinder, which `make test-openstack` starts.
 
+mod habits;
+
 use crate::testbed::{self, address};
 use crate::{Always, is_done};
 use openstack::{
@@ -12,8 +14,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{
-    Action, BackupId, Check, CloudNode, Deployment, Effect, Epoch, Finding, LogIndex, NodeId, Outcome,
-    PlanId, ProviderKind, Refusal, Sealed, SnapshotName,
+    Action, BackupId, Check, CloudNode, CloudTrust, Deployment, Effect, Epoch, Finding, LogIndex, NodeId,
+    Outcome, PlanId, ProviderKind, Refusal, Sealed, Seen, SnapshotName,
 };
 
 /// For what takes a moment or two minutes; generous, for machines are shared.
@@ -24,8 +26,8 @@ fn within(time: Duration) -> Instant {
     Instant::now() + time
 }
 
-struct Bed {
-    cloud: Cloud,
+pub(crate) struct Bed {
+    pub(crate) cloud: Cloud,
     kind: ProviderKind,
     provider: Backend,
     http: reqwest::Client,
@@ -33,14 +35,17 @@ struct Bed {
 }
 
 impl Bed {
-    async fn new() -> Bed {
+    pub(crate) async fn new() -> Bed {
         let (access, password) = (testbed::access(), testbed::PASSWORD.as_bytes());
         let cloud = Cloud::new(Settings::new(&access, password).unwrap()).unwrap();
         let instance_info =
             [("boot_iso".to_owned(), format!("http://{}/images/img.iso", address(380)))].into();
         let user_data = Some("#cloud-config\n# {instance} in {epoch} on {node}\n".to_owned());
         let deployments = [("web".to_owned(), Deployment { instance_info, user_data })].into();
-        let kind = ProviderKind::Openstack { cloud: access, secret: Sealed(String::new()), deployments };
+        let trust =
+            CloudTrust { volume_backends: ["testbed@filetgt".to_owned()].into(), port_unbinding: true };
+        let kind =
+            ProviderKind::Openstack { cloud: access, secret: Sealed(String::new()), deployments, trust };
         let provider = backend(&kind, "nobody");
         let http = provisioning::rack::plain_client(PATIENCE).unwrap();
         let mut bed = Bed { cloud, kind, provider, http, token: String::new() };
@@ -61,19 +66,25 @@ impl Bed {
     }
 
     /// A request of the test's own.
-    async fn raw(&self, method: &str, offset: u16, path: &str, body: Value) -> Value {
+    async fn send(&self, method: &str, offset: u16, path: &str, body: Value) -> reqwest::Response {
         let request = self.http.request(method.parse().unwrap(), format!("http://{}{path}", address(offset)));
         let request = request.header("x-auth-token", &self.token).header("content-type", "application/json");
-        let request = request.header("openstack-api-version", "volume 3.71");
+        let request = request
+            .header("openstack-api-version", if offset == 385 { "baremetal 1.90" } else { "volume 3.71" });
         // Neutron takes no body in a DELETE.
         let request = if body.is_null() { request } else { request.body(body.to_string()) };
-        let answer = request.send().await.unwrap();
+        request.send().await.unwrap()
+    }
+
+    /// The same, if it must succeed.
+    pub(crate) async fn raw(&self, method: &str, offset: u16, path: &str, body: Value) -> Value {
+        let answer = self.send(method, offset, path, body).await;
         let (status, text) = (answer.status(), answer.text().await.unwrap());
         assert!(status.is_success(), "{method} {path}: {status}: {text}");
         serde_json::from_str(&text).unwrap_or(Value::Null)
     }
 
-    async fn new_port(&self) -> PortId {
+    pub(crate) async fn new_port(&self) -> PortId {
         let networks = self.raw("GET", 696, "/v2.0/networks?name=tenant", Value::Null).await;
         let body = json!({ "port": { "network_id": networks["networks"][0]["id"], "name": "web",
             "binding:vnic_type": "baremetal", "device_owner": "baremetal:none" } });
@@ -95,11 +106,11 @@ impl Bed {
         id
     }
 
-    /// Attaches a volume to a node, as Ironic does.
-    async fn attach(&self, volume: &VolumeId, side: &Side) {
+    /// Attaches a volume to a node for an instance, with a recorded connector, as Nova does.
+    async fn attach(&self, volume: &VolumeId, side: &Side, instance: &str) {
         let connector = json!({ "initiator": format!("iqn.2026-01.test:{}", side.name), "host": side.name,
             "ip": "127.0.0.1", "platform": "x86_64", "os_type": "linux", "multipath": false });
-        let wish = json!({ "volume_uuid": volume, "instance_uuid": side.uuid, "connector": connector });
+        let wish = json!({ "volume_uuid": volume, "instance_uuid": instance, "connector": connector });
         let made = self.raw("POST", 776, "/v3/attachments", json!({ "attachment": wish })).await;
         let attachment: openstack::AttachmentId = made["attachment"]["id"].as_str().unwrap().parse().unwrap();
         let volumes = self.cloud.volumes();
@@ -112,7 +123,7 @@ impl Bed {
         attachments.into_iter().map(|it| it.instance.unwrap()).collect()
     }
 
-    async fn until(&self, node: &NodeUuid, what: &str, is_so: impl Fn(&Node) -> bool) -> Node {
+    pub(crate) async fn until(&self, node: &NodeUuid, what: &str, is_so: impl Fn(&Node) -> bool) -> Node {
         let deadline = within(PATIENCE);
         loop {
             let read = self.cloud.baremetal().node(node, deadline).await.unwrap();
@@ -125,7 +136,7 @@ impl Bed {
     }
 
     /// A node without anything, off and available, whatever an earlier run left; and its NIC.
-    async fn fresh(&self, name: &str) -> (NodeUuid, PortUuid) {
+    pub(crate) async fn fresh(&self, name: &str) -> (NodeUuid, PortUuid) {
         let baremetal = self.cloud.baremetal();
         let nodes = baremetal.nodes(&NodeFilter::default(), within(PATIENCE)).await.unwrap();
         let node = nodes.into_iter().find(|node| node.name.as_deref() == Some(name)).unwrap();
@@ -138,16 +149,19 @@ impl Bed {
         if let Some(claim) = self.until(&uuid, "undeployed", available).await.instance_uuid {
             baremetal.delete_allocation(&claim.parse().unwrap(), &Always, deadline).await.unwrap();
         }
-        for vif in baremetal.vifs(&uuid, deadline).await.unwrap() {
-            baremetal.detach_vif(&uuid, &vif, &Always, deadline).await.unwrap();
+        let nics = baremetal.ports(Some(&uuid), deadline).await.unwrap();
+        // Listing VIFs is slow.
+        if nics.iter().any(|nic| nic.vif().is_some() || nic.portgroup_uuid.is_some()) {
+            for vif in baremetal.vifs(&uuid, deadline).await.unwrap() {
+                baremetal.detach_vif(&uuid, &vif, &Always, deadline).await.unwrap();
+            }
         }
         baremetal.set_power(&uuid, PowerTarget::Off, &Always, deadline).await.unwrap();
         self.until(&uuid, "off", |node| node.power_state == Some(PowerState::Off)).await;
         for target in baremetal.volume_targets(Some(&uuid), deadline).await.unwrap() {
             baremetal.delete_volume_target(&target.uuid, &Always, deadline).await.unwrap();
         }
-        let nics = baremetal.ports(Some(&uuid), deadline).await.unwrap();
-        (uuid, nics[0].uuid.clone())
+        (uuid, nics[0].portgroup_uuid.as_ref().unwrap_or(&nics[0].uuid).clone())
     }
 
     async fn does(&self, action: Action, node: &NodeUuid) -> Outcome {
@@ -159,6 +173,11 @@ impl Bed {
 fn backend(kind: &ProviderKind, cluster: &str) -> Backend {
     let us = Us { cluster, ..Us::nobody() };
     Backend::from_config(kind, testbed::PASSWORD.as_bytes(), us).unwrap()
+}
+
+#[track_caller]
+fn assert_unproven(outcome: &Outcome, reason: &str) {
+    assert!(matches!(outcome, Outcome::Done(Seen::Asked(why)) if why.contains(reason)), "{outcome:?}");
 }
 
 /// One node of the plan.
@@ -195,7 +214,7 @@ impl Side {
     }
 }
 
-/// Ironic gives it to nobody else then, also not to another cluster of ours.
+/// The spare belongs to another project. Ironic gives it to nobody else then, also not to another cluster of ours.
 #[tokio::test]
 #[ignore = "needs real services: make test-openstack"]
 async fn a_spare_is_claimed_for_one_cluster() {
@@ -244,7 +263,7 @@ async fn a_port_moves_with_its_addresses_and_the_instance_is_deployed_behind_it(
     assert!(is_done(&closed), "{closed:?}");
     assert_eq!(read().await.host_id.as_deref(), Some(""));
     let noted = async || bed.cloud.baremetal().vifs(&old.uuid, within(PATIENCE)).await.unwrap();
-    assert!(noted().await.contains(&vif), "isolation asks Ironic for nothing");
+    assert!(noted().await.contains(&vif), "isolation changes nothing in Ironic");
 
     for (action, node) in [(spare.attach_vif(&vif), &spare), (spare.boot(2), &spare)] {
         let outcome = bed.does(action.clone(), &node.uuid).await;
@@ -287,7 +306,7 @@ async fn a_volume_is_taken_from_a_node_and_noted_at_another() {
         name: SnapshotName::Failover(PlanId(7)),
         keep: 1,
     };
-    bed.attach(&volume, &old).await;
+    bed.attach(&volume, &old, old.uuid.as_str()).await;
 
     for (action, side) in
         [(attach(&spare.name), &spare), (keep.clone(), &spare), (revoke(&spare.name), &spare)]
@@ -314,7 +333,7 @@ async fn a_volume_is_taken_from_a_node_and_noted_at_another() {
     };
     assert_eq!(names().await, ["ha-b9".to_owned()].into());
     let revoked = bed.does(revoke(&old.name), &old.uuid).await;
-    assert!(is_done(&revoked), "{revoked:?}");
+    assert_unproven(&revoked, "storage_interface");
     assert_eq!(bed.holders(&volume).await, BTreeSet::new());
     for action in [keep, attach(&spare.name)] {
         let outcome = bed.does(action.clone(), &spare.uuid).await;
@@ -336,18 +355,18 @@ async fn a_volume_of_several_is_taken_from_one() {
     let volume = bed.new_volume("filetgt-multi").await;
     let (provider, id) = (|| "cloud".parse().unwrap(), volume.as_str().parse().unwrap());
     for side in &sides {
-        bed.attach(&volume, side).await;
+        bed.attach(&volume, side, side.uuid.as_str()).await;
     }
     let revoke = Action::Revoke { node: old.name.clone(), provider: provider(), volume: id };
     let outcome = bed.does(revoke.clone(), &old.uuid).await;
-    assert!(is_done(&outcome), "{outcome:?}");
+    assert_unproven(&outcome, "storage_interface");
     assert_eq!(bed.holders(&volume).await, [other.uuid.to_string()].into());
     let volume_id = volume.as_str().parse().unwrap();
     let give = Action::Attach { node: spare.name.clone(), provider: provider(), volume: volume_id, index: 0 };
     let outcome = bed.does(give, &spare.uuid).await;
     assert!(is_done(&outcome), "{outcome:?}");
     // Late copies of a leader that was deposed take nothing from the others.
-    assert!(is_done(&bed.does(revoke, &old.uuid).await));
+    assert_unproven(&bed.does(revoke, &old.uuid).await, "storage_interface");
     assert_eq!(bed.holders(&volume).await, [other.uuid.to_string()].into());
     bed.fresh("ipmi3").await;
 }

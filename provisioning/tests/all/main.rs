@@ -15,6 +15,7 @@ mod contract;
 mod device;
 mod inventory;
 mod live;
+mod older_ironic;
 mod real {
     mod ifmib;
     mod openvswitch;
@@ -23,14 +24,14 @@ mod real {
 
 #[path = "../../../openstack/tests/support/own_address.rs"]
 mod own_address;
-#[path = "../../../openstack/tests/support/shelf.rs"]
-mod shelf;
 #[path = "../../../fencing/tests/support/snmpd.rs"]
 mod snmpd;
-#[path = "../../../openstack/tests/support/testbed.rs"]
-mod testbed;
+#[allow(dead_code, reason = "these tests use a part")]
+#[path = "../../../openstack/tests/support/mod.rs"]
+mod support;
 
 use std::time::Duration;
+use support::{shelf, testbed};
 use vocabulary::{LogIndex, Outcome, Permit, Refusal, Seen};
 
 /// For what takes a moment; generous, for machines are shared.

@@ -43,6 +43,8 @@ pub(super) struct Machine {
     /// Without an agent: its service is asked, not its kernel.
     pub(super) has_service: bool,
     pub(super) epoch: Epoch,
+    /// What its agent reports after every start, because nothing tells it the real epoch.
+    pub(super) fixed_epoch: Option<Epoch>,
     /// Counts its starts: also its boot id.
     pub(super) starts: u64,
     pub(super) disk_stalled: Option<u64>,
@@ -65,6 +67,7 @@ impl Machine {
             has_agent,
             has_service: false,
             epoch,
+            fixed_epoch: None,
             starts: 1,
             disk_stalled: None,
             paths: vec![0, 1],
@@ -201,7 +204,7 @@ impl Machine {
 
     pub(super) fn booted(&mut self, life: u64, epoch: Epoch) {
         if self.power && self.starts == life {
-            (self.life, self.gasp, self.epoch) = (Life::Beats, None, epoch);
+            (self.life, self.gasp, self.epoch) = (Life::Beats, None, self.fixed_epoch.unwrap_or(epoch));
         }
     }
 }

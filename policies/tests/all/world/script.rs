@@ -121,9 +121,11 @@ fn describe(world: &mut World, documents: &mut Documents, words: &[&str]) -> Res
             let hot = options.remove("hot").is_some();
             let on = options.remove("on").is_some() || hot;
             let absent = options.remove("absent").is_some();
+            let fixed_epoch = options.remove("epoch").map(parse).transpose()?;
             let node = node(parse(name)?, hot, &mut options)?;
             let epoch = if hot { Epoch::STANDBY } else { Epoch(0) };
             let mut machine = Machine::new(on && !absent, node.agent_key.is_some(), epoch);
+            machine.fixed_epoch = fixed_epoch;
             machine.has_service = node.probe.http.is_some();
             world.machines.entry(node.name.clone()).or_insert(machine);
             if absent {
@@ -252,7 +254,12 @@ fn cloud() -> Result<Provider, String> {
     let secret = Sealed("sealed".to_owned());
     Ok(Provider {
         name: parse(CLOUD)?,
-        kind: ProviderKind::Openstack { cloud, secret, deployments: BTreeMap::new() },
+        kind: ProviderKind::Openstack {
+            cloud,
+            secret,
+            deployments: BTreeMap::new(),
+            trust: CloudTrust::default(),
+        },
     })
 }
 

@@ -1,5 +1,6 @@
-//! A cloud that follows a script: Keystone, Ironic, Neutron and Cinder at one address.
+//! A cloud that follows a script, in one of several moods: Keystone, Ironic, Neutron and Cinder at one address.
 
+use super::mood::{Mood, OURS};
 use super::{Script, Seen};
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -11,11 +12,15 @@ use std::sync::{Arc, Mutex};
 
 /// The node that is taken from and given to.
 pub(crate) const NODE: &str = "11111111-1111-4111-8111-111111111111";
+/// The one that has the volume [`HELD`].
+pub(crate) const ACTIVE: &str = "13131313-1313-4313-8313-131313131313";
+/// The server that Nova runs on it.
+const SERVER: &str = "abababab-abab-4bab-8bab-abababababab";
 /// One that we have fenced.
 pub(crate) const FENCED: &str = "12121212-1212-4212-8212-121212121212";
 /// Another one.
 pub(crate) const OTHER: &str = "99999999-9999-4999-8999-999999999999";
-/// The volume that the node has, and one that nobody has.
+/// A volume in use, and one that nobody has.
 pub(crate) const HELD: &str = "22222222-2222-4222-8222-222222222222";
 pub(crate) const FREE: &str = "33333333-3333-4333-8333-333333333333";
 /// The port that is bound to the node, and one that is bound to nothing.
@@ -26,36 +31,38 @@ pub(crate) const NIC: &str = "66666666-6666-4666-8666-666666666666";
 const ATTACHMENT: &str = "77777777-7777-4777-8777-777777777777";
 const SOMETHING: &str = "88888888-8888-4888-8888-888888888888";
 
-pub(super) type Cloud = (Script, Arc<Mutex<Seen>>, SocketAddr);
+pub(super) type Cloud = (Script, Mood, Arc<Mutex<Seen>>, SocketAddr);
 
-pub(super) async fn answer(State((script, seen, address)): State<Cloud>, request: Request<Body>) -> Response {
+pub(super) async fn answer(
+    State((script, mood, seen, address)): State<Cloud>,
+    request: Request<Body>,
+) -> Response {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     match (&method, uri.path()) {
         (_, "/v3/auth/tokens") => return token(address),
-        (_, "/v1/") => return answered(&json!({ "version": { "min_version": "1.1", "version": "1.99" } })),
+        (_, "/v1/") => {
+            return answered(&json!({ "version": { "min_version": "1.1", "version": mood.versions().0 } }));
+        }
         (_, "/v3/") => {
             return answered(
-                &json!({ "versions": [{ "id": "v3.0", "min_version": "3.0", "version": "3.71" }] }),
+                &json!({ "versions": [{ "id": "v3.0", "min_version": "3.0", "version": mood.versions().1 }] }),
             );
         }
-        (&Method::GET, path) => return look(script, &seen, path, uri.query().unwrap_or_default()).await,
+        (&Method::GET, path) => {
+            return look(script, mood, &seen, path, uri.query().unwrap_or_default()).await;
+        }
         _ => {}
     }
     assert_eq!(request.headers().get("x-auth-token").unwrap(), "token");
     let if_match = request.headers().get("if-match").cloned();
     let as_service = request.headers().contains_key("x-service-token");
     let path = uri.path().to_owned();
-    let body = match path.as_str() {
-        "/v3/snapshots" | "/v1/allocations" => {
-            axum::body::to_bytes(request.into_body(), 10_000).await.unwrap()
-        }
-        _ => Default::default(),
-    };
-    let mut made = vec![];
+    let made = axum::body::to_bytes(request.into_body(), 10_000).await.unwrap().to_vec();
+    let wish: Value = serde_json::from_slice(&made).unwrap_or_default();
     let (what, reply) = match (method.as_str(), path.as_str()) {
         // What Ironic forgets and notes beside the change itself.
         ("DELETE", path) if path.starts_with("/v1/nodes/") => return StatusCode::NO_CONTENT.into_response(),
-        ("POST", path) if path.starts_with("/v3/volumes/") => {
+        ("POST", _) if wish.get("os-terminate_connection").is_some() => {
             assert!(as_service, "Cinder would ask Nova");
             seen.lock().unwrap().done.insert("disconnected".to_owned(), vec![]);
             return StatusCode::ACCEPTED.into_response();
@@ -82,8 +89,13 @@ pub(super) async fn answer(State((script, seen, address)): State<Cloud>, request
         {
             panic!("Ironic would forget no volume of a node that it has noted as on")
         }
-        ("PATCH", _) => return answered(&node(&seen.lock().unwrap())),
-        ("DELETE", path) if path.starts_with("/v3/attachments/") => {
+        ("PATCH", _) => return answered(&node(mood, &seen.lock().unwrap())),
+        (method, path) if path.ends_with(ATTACHMENT) || wish["os-detach"]["attachment_id"] == ATTACHMENT => {
+            assert_eq!(
+                method == "DELETE",
+                mood.has_nova(),
+                "deleting reaches storage only with Nova's connector"
+            );
             assert!(as_service, "Cinder would ask Nova");
             let is_first = seen.lock().unwrap().done.contains_key("disconnected");
             assert!(is_first, "storage would go on serving the node, and nothing would show it");
@@ -91,20 +103,24 @@ pub(super) async fn answer(State((script, seen, address)): State<Cloud>, request
         }
         ("PUT", path) if path.starts_with("/v2.0/ports/") => {
             assert_eq!(if_match.unwrap(), "revision_number=3");
-            ("closed", answered(&json!({ "port": port(BOUND, "") })))
+            (
+                if path.ends_with(BOUND) { "closed" } else { "marked" },
+                answered(&json!({ "port": port(BOUND, "") })),
+            )
         }
         ("POST", "/v1/volume/targets") => ("attached", answered(&target())),
-        ("POST", path) if path.ends_with("/vifs") => ("vif", StatusCode::NO_CONTENT.into_response()),
+        ("POST", path) if path.ends_with("/vifs") => {
+            if wish[if mood.has_bonds() { "portgroup_uuid" } else { "port_uuid" }] != NIC {
+                return refused(StatusCode::BAD_REQUEST, "not enough free physical ports");
+            }
+            ("vif", StatusCode::NO_CONTENT.into_response())
+        }
         ("POST", "/v3/snapshots") => {
-            let wish: Value = serde_json::from_slice(&body).unwrap();
-            assert_eq!(wish["snapshot"].get("force"), None, "from 3.66 on it is a word of the past");
-            made = body.to_vec();
+            let needs_force = mood == Mood::Victoria && wish["snapshot"]["volume_id"] == HELD;
+            assert_eq!(wish["snapshot"].get("force").is_some(), needs_force, "needed before 3.66 only");
             ("snapshot", answered(&json!({ "snapshot": snapshot(&made, "creating") })))
         }
-        ("POST", "/v1/allocations") => {
-            made = body.to_vec();
-            ("claimed", answered(&allocation(&made, "allocating")))
-        }
+        ("POST", "/v1/allocations") => ("claimed", answered(&allocation(&made, "allocating"))),
         ("PUT", path) if path.ends_with("/states/provision") && path.contains(FENCED) => {
             ("cleaned", StatusCode::ACCEPTED.into_response())
         }
@@ -143,7 +159,7 @@ fn is_on(script: Script, seen: &Seen) -> bool {
     matches!(script, Script::ForgotToSwitchOff) && !seen.done.contains_key("off")
 }
 
-async fn look(script: Script, seen: &Mutex<Seen>, path: &str, query: &str) -> Response {
+async fn look(script: Script, mood: Mood, seen: &Mutex<Seen>, path: &str, query: &str) -> Response {
     seen.lock().unwrap().looked_at();
     match script {
         Script::HangOnLook => std::future::pending::<()>().await,
@@ -165,14 +181,17 @@ async fn look(script: Script, seen: &Mutex<Seen>, path: &str, query: &str) -> Re
     // The node that had the port is locked, and Ironic still notes the port for it.
     let by_locked = matches!(script, Script::KeepSessions);
     let holder = match query {
-        query if query.contains(HELD) && !has("revoked") => Some(NODE),
+        query if query.contains(HELD) && !has("revoked") => {
+            Some(if mood.has_nova() { SERVER } else { ACTIVE })
+        }
         query if query.contains(FREE) && by_other => Some(OTHER),
         _ => None,
     };
     let body = match path.split('/').skip(1).collect::<Vec<_>>().as_slice() {
         ["v3", "volumes", volume] => {
             let status = if *volume == HELD && !has("revoked") { "in-use" } else { "available" };
-            json!({ "volume": { "id": volume, "status": status, "size": 1, "metadata": {} } })
+            json!({ "volume": { "id": volume, "status": status, "size": 1, "metadata": {},
+                "os-vol-host-attr:host": mood.volume_host() } })
         }
         ["v3", "attachments"] => {
             let volume = if query.contains(HELD) { HELD } else { FREE };
@@ -195,7 +214,7 @@ async fn look(script: Script, seen: &Mutex<Seen>, path: &str, query: &str) -> Re
             json!({ "ports": if has("closed") { vec![] } else { vec![port(BOUND, NODE)] } })
         }
         ["v2.0", "ports", vif] => {
-            let host = if has("vif") {
+            let host = if has("vif") && (mood.binds_before_deployment() || has("boots")) {
                 NODE
             } else if by_other {
                 OTHER
@@ -206,19 +225,19 @@ async fn look(script: Script, seen: &Mutex<Seen>, path: &str, query: &str) -> Re
             if by_locked {
                 port["binding:profile"] = json!({ "ha_from": OTHER });
             }
+            if let Some(change) = seen.done.get("marked") {
+                port["binding:profile"] =
+                    serde_json::from_slice::<Value>(change).unwrap()["port"]["binding:profile"].take();
+            }
             json!({ "port": port })
         }
-        ["v1", "nodes", of, "vifs"] => {
-            let is_noted = if *of == OTHER { by_locked } else { has("vif") };
-            json!({ "vifs": if is_noted { vec![json!({ "id": LOOSE })] } else { vec![] } })
-        }
         ["v1", "nodes", of] if *of == OTHER => {
-            let mut node = node(&seen);
+            let mut node = node(mood, &seen);
             (node["uuid"], node["reservation"]) = (json!(OTHER), json!("conductor-1"));
             node
         }
         ["v1", "nodes", of] if *of == FENCED => {
-            let mut node = node(&seen);
+            let mut node = node(mood, &seen);
             let is_clean = has("cleaned");
             node["uuid"] = json!(FENCED);
             node["provision_state"] = json!(if is_clean { "available" } else { "active" });
@@ -227,8 +246,14 @@ async fn look(script: Script, seen: &Mutex<Seen>, path: &str, query: &str) -> Re
             node["power_state"] = json!(if is_on(script, &seen) { "power on" } else { "power off" });
             node
         }
+        ["v1", "nodes", of] if *of == ACTIVE => {
+            let mut node = node(mood, &seen);
+            (node["uuid"], node["provision_state"]) = (json!(ACTIVE), json!("active"));
+            node["instance_uuid"] = json!(mood.has_nova().then_some(SERVER));
+            node
+        }
         ["v1", "nodes", _] => {
-            let mut node = node(&seen);
+            let mut node = node(mood, &seen);
             match script {
                 Script::HeldByOther => node["instance_uuid"] = json!(OTHER),
                 Script::Fails => node["instance_uuid"] = Value::Null,
@@ -239,7 +264,7 @@ async fn look(script: Script, seen: &Mutex<Seen>, path: &str, query: &str) -> Re
         ["v1", "allocations", uuid] => {
             let (made, state) = match (seen.done.get("claimed"), script) {
                 (Some(made), Script::Fails) => (made, "error"),
-                (Some(made), _) => (made, "active"),
+                (Some(made), _) => (made, if finds_node(mood, made) { "active" } else { "error" }),
                 (None, _) if seen.asked_for.is_empty() => {
                     let words = json!({ "error_message": "Allocation could not be found." });
                     return (StatusCode::NOT_FOUND, words.to_string()).into_response();
@@ -250,10 +275,42 @@ async fn look(script: Script, seen: &Mutex<Seen>, path: &str, query: &str) -> Re
             assert_eq!(allocation["uuid"], *uuid);
             allocation
         }
-        ["v1", "ports", nic] => json!({ "uuid": nic }),
-        other => panic!("{other:?}"),
+        other => return wiring(mood, other, if query.contains(OTHER) { by_locked } else { has("vif") }),
     };
     answered(&body)
+}
+
+/// A node's NICs and their network.
+fn wiring(mood: Mood, path: &[&str], has_vif: bool) -> Response {
+    let nic = json!({ "uuid": NIC, "node_uuid": NODE, "address": "52:54:00:00:00:01", "pxe_enabled": true,
+        "mode": "802.3ad", "internal_info": { "tenant_vif_port_id": has_vif.then_some(LOOSE) } });
+    let member = |uuid, address| json!({ "uuid": uuid, "node_uuid": NODE, "address": address, "pxe_enabled": true, "portgroup_uuid": NIC });
+    answered(&match (path, mood.has_bonds()) {
+        (["v1", "ports", _], true) => return refused(StatusCode::NOT_FOUND, "Port could not be found."),
+        (["v1", "ports", _], false) | (["v1", "portgroups", _], true) => nic,
+        (["v1", "ports"], false) => json!({ "ports": [nic] }),
+        (["v1", "ports"], true) => {
+            json!({ "ports": [member(SOMETHING, "52:54:00:00:00:02"), member(OTHER, "52:54:00:00:00:03")] })
+        }
+        (["v1", "portgroups"], true) => json!({ "portgroups": [nic] }),
+        (["v2.0", "networks", _], _) => json!({ "network": { "mtu": 9000 } }),
+        (["v2.0", "subnets", SOMETHING], _) => {
+            json!({ "subnet": { "cidr": "192.0.2.0/25", "gateway_ip": null,
+            "host_routes": [{ "destination": "198.51.100.0/24", "nexthop": "192.0.2.2" }], "dns_nameservers": ["192.0.2.3"] } })
+        }
+        (["v2.0", "subnets", OTHER], _) => {
+            json!({ "subnet": { "cidr": "2001:db8::/64", "gateway_ip": "2001:db8::1" } })
+        }
+        other => panic!("{other:?}"),
+    })
+}
+
+fn refused(status: StatusCode, why: &str) -> Response {
+    (status, json!({ "error_message": why }).to_string()).into_response()
+}
+
+fn finds_node(mood: Mood, wish: &[u8]) -> bool {
+    mood.allocates_for(serde_json::from_slice::<Value>(wish).unwrap()["owner"].as_str())
 }
 
 fn answered(body: &Value) -> Response {
@@ -268,20 +325,22 @@ fn token(address: SocketAddr) -> Response {
     };
     let catalog = ["baremetal", "network", "block-storage"].map(service);
     let token = json!({ "token": { "issued_at": "2026-01-01T00:00:00.000000Z",
-        "expires_at": "2026-01-01T01:00:00.000000Z", "roles": [], "catalog": catalog } });
+        "expires_at": "2026-01-01T01:00:00.000000Z", "roles": [], "project": { "id": OURS }, "catalog": catalog } });
     (StatusCode::CREATED, [("x-subject-token", "token")], token.to_string()).into_response()
 }
 
 /// A node that is free, or runs what it was told to.
-fn node(seen: &Seen) -> Value {
+fn node(mood: Mood, seen: &Seen) -> Value {
     let (state, extra) = match seen.done.contains_key("boots") {
         true => ("active", json!({ "ha_boots": "web e2" })),
         false => ("available", json!({})),
     };
-    let claim = seen.done.get("claimed").filter(|_| state == "available");
+    let claim = seen.done.get("claimed").filter(|made| state == "available" && finds_node(mood, made));
+    let [owner, lessee] = mood.projects();
     let claim = claim.map(|made| allocation(made, "active")["uuid"].clone());
     json!({ "uuid": NODE, "driver": "redfish", "provision_state": state, "maintenance": false, "extra": extra,
-        "instance_uuid": claim, "resource_class": "metal" })
+        "instance_uuid": claim, "resource_class": "metal", "owner": owner, "lessee": lessee,
+        "network_interface": mood.network_interface(), "storage_interface": "cinder" })
 }
 
 fn allocation(wish: &[u8], state: &str) -> Value {
@@ -294,7 +353,8 @@ fn allocation(wish: &[u8], state: &str) -> Value {
 
 fn port(id: &str, host: &str) -> Value {
     json!({ "id": id, "network_id": SOMETHING, "mac_address": "fa:16:3e:00:00:01", "status": "DOWN",
-        "binding:host_id": host, "revision_number": 3 })
+        "binding:host_id": host, "revision_number": 3,
+        "fixed_ips": [{ "subnet_id": SOMETHING, "ip_address": "192.0.2.7" }, { "subnet_id": OTHER, "ip_address": "2001:db8::7" }] })
 }
 
 fn target() -> Value {

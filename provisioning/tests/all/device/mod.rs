@@ -2,6 +2,7 @@
 
 pub(crate) mod cloud;
 mod exec;
+pub(crate) mod mood;
 mod openflow;
 mod ovsdb;
 
@@ -28,7 +29,7 @@ pub(crate) enum Face {
     Exec,
     /// A storage host: the rack's words, for volumes only.
     Iscsi,
-    Cloud,
+    Cloud(mood::Mood),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -118,9 +119,10 @@ impl Device {
                 let app = Router::new().fallback(answer).with_state((script, seen.clone()));
                 tokio::spawn(async move { axum::serve(listener, app).await.unwrap() })
             }
-            Face::Cloud => {
+            Face::Cloud(mood) => {
                 let address = listener.local_addr().unwrap();
-                let app = Router::new().fallback(cloud::answer).with_state((script, seen.clone(), address));
+                let app =
+                    Router::new().fallback(cloud::answer).with_state((script, mood, seen.clone(), address));
                 tokio::spawn(async move { axum::serve(listener, app).await.unwrap() })
             }
             Face::Ovsdb | Face::Exec => tokio::spawn(ovsdb::serve(listener, script, seen.clone())),
@@ -155,6 +157,11 @@ impl Device {
         self.seen.lock().unwrap().changes
     }
 
+    /// The body of the last request for a change.
+    pub(crate) fn asked_for(&self) -> serde_json::Value {
+        serde_json::from_slice(&self.seen.lock().unwrap().asked_for).unwrap()
+    }
+
     /// Requests for a reading so far.
     pub(crate) fn looks(&self) -> usize {
         if self.face == Face::Exec {
@@ -174,7 +181,7 @@ impl Device {
 
 fn url(face: Face, address: SocketAddr) -> String {
     let scheme = match face {
-        Face::Rack | Face::Iscsi | Face::Cloud => "http",
+        Face::Rack | Face::Iscsi | Face::Cloud(_) => "http",
         Face::Ovsdb | Face::Exec => "tcp",
     };
     format!("{scheme}://{address}")

@@ -1,0 +1,213 @@
+//! Takes Neutron ports from one node and gives them to another.
+//!
+//! Neutron reports its database, not the switch. With Ironic's default network interface, `flat`, no switch is ever configured. With
+//! `neutron` one is, but a failure there is only logged, and the port reads as unbound all the same (`update_port` in
+//! neutron/plugins/ml2/plugin.py). So an unbound port is proof only where the operator says so.
+
+use super::*;
+use ::openstack::{NodePort, PortGroup};
+
+/// In a port's `binding:profile`, while it is bound to nothing: the node that it was taken from.
+const FROM: &str = "ha_from";
+
+impl Openstack {
+    pub(super) async fn check_nic(
+        &self,
+        nic: &PortUuid,
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
+        let Some(nic) = self.cloud.baremetal().nic(nic, deadline).await? else {
+            return Ok(Finding::Absent(no_nic(nic)));
+        };
+        let node = self.cloud.baremetal().node(&nic.node_uuid, deadline).await?;
+        if node.network_interface.as_deref() == Some("noop") {
+            let why = "the node has network_interface=noop, which ignores VIFs; set it to flat or neutron";
+            return Ok(Finding::Faulty(why.to_owned()));
+        }
+        Ok(self.unbinding_doubt(&node).map_or(Finding::Fine, Finding::Unprovable))
+    }
+
+    pub(super) async fn nics(
+        &self,
+        node: &NodeUuid,
+        deadline: Instant,
+    ) -> Result<(Vec<NodePort>, Vec<PortGroup>), CallError> {
+        let nics = self.cloud.baremetal().ports(Some(node), deadline).await?;
+        let groups = match nics.iter().any(|nic| nic.portgroup_uuid.is_some()) {
+            true => self.cloud.baremetal().port_groups(Some(node), deadline).await?,
+            false => vec![],
+        };
+        Ok((nics, groups))
+    }
+
+    /// The Neutron ports that Ironic has attached to the node. Read from its NICs: `GET /nodes/N/vifs` needs the conductor, and takes
+    /// seconds on a busy one.
+    async fn vifs(&self, node: &NodeUuid, deadline: Instant) -> Result<Vec<PortId>, CallError> {
+        let (nics, groups) = self.nics(node, deadline).await?;
+        let vifs = nics.iter().filter_map(NodePort::vif).chain(groups.iter().filter_map(PortGroup::vif));
+        // Ironic also takes names as VIF ids; no instance of ours is described with one.
+        Ok(vifs.filter_map(|vif| vif.parse().ok()).collect())
+    }
+
+    /// Why the node might still be on the network with no port bound to it.
+    fn unbinding_doubt(&self, node: &Node) -> Option<String> {
+        match node.network_interface.as_deref() {
+            Some("neutron") if self.trust.port_unbinding => None,
+            Some("neutron") => Some(
+                "Neutron reports a port as unbound even if it could not configure the switch; \
+                 to accept that risk, set the provider's trust.port_unbinding"
+                    .to_owned(),
+            ),
+            other => Some(format!(
+                "the node has network_interface={}, so unbinding closes no switch port; that takes network_interface=neutron",
+                other.unwrap_or("unknown").escape_debug()
+            )),
+        }
+    }
+
+    pub(super) async fn is_closed(
+        &self,
+        holder: Option<&str>,
+        deadline: Instant,
+    ) -> Result<State, ProviderError> {
+        let node = id(holder.ok_or_else(unknown)?)?;
+        let open = |how: &str, ports: &[Port]| {
+            let ids: Vec<&str> = ports.iter().map(|port| port.id.as_str()).collect();
+            Ok(State::new(false, format!("{how} to the node: {}", ids.join(", "))))
+        };
+        let bound = self.cloud.network().bound_to(&node, deadline).await?;
+        if !bound.is_empty() {
+            return open("bound", &bound);
+        }
+        let pending = self.pending(&node, deadline).await?;
+        if !pending.is_empty() {
+            return open("attached", &pending);
+        }
+        let node = self.cloud.baremetal().node(&node, deadline).await?;
+        Ok(isolated("nothing is bound to the node".to_owned(), self.unbinding_doubt(&node)))
+    }
+
+    /// Bound ports go first: that works while Ironic is down.
+    pub(super) async fn close(
+        &self,
+        holder: Option<&str>,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        let node = id(holder.ok_or_else(unknown)?)?;
+        for port in self.cloud.network().bound_to(&node, deadline).await? {
+            self.unbind(&port, &node, permit, deadline).await?;
+        }
+        for port in self.pending(&node, deadline).await? {
+            self.unbind(&port, &node, permit, deadline).await?;
+        }
+        Ok(())
+    }
+
+    /// Ports that Ironic has attached to the node, that are unbound, and that do not name the node in [`FROM`]: those of a spare whose
+    /// deployment failed or never began. Left so, nothing would make Ironic forget them before the next spare gets them.
+    async fn pending(&self, node: &NodeUuid, deadline: Instant) -> Result<Vec<Port>, ProviderError> {
+        let mut pending = vec![];
+        for vif in self.vifs(node, deadline).await? {
+            let port = match self.cloud.network().port(&vif, deadline).await {
+                Err(error) if error.is_absent() => continue,
+                port => port?,
+            };
+            if host(&port).is_none() && taken_from(&port) != Some(node.as_str()) {
+                pending.push(port);
+            }
+        }
+        Ok(pending)
+    }
+
+    /// Unbinds the port, if it still is as it was read, and notes on it where Ironic still has it attached.
+    async fn unbind(
+        &self,
+        port: &Port,
+        from: &NodeUuid,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        let (host_id, profile) = (Some(String::new()), Some([(FROM.to_owned(), json!(from))].into()));
+        let change = PortChange { host_id, profile, ..PortChange::default() };
+        self.cloud.network().update_port(&port.id, &change, port.revision_number, permit, deadline).await?;
+        Ok(())
+    }
+
+    pub(super) async fn has_vif(
+        &self,
+        node: &NodeUuid,
+        vif: &PortId,
+        deadline: Instant,
+    ) -> Result<State, ProviderError> {
+        let (port, baremetal) = (self.cloud.network().port(vif, deadline).await?, self.cloud.baremetal());
+        let is_attached = self.vifs(node, deadline).await?.contains(vif);
+        // Up to 2025.1 Ironic binds at once only for an active node (`vif_attach` in ironic/drivers/modules/network/common.py).
+        if is_attached
+            && host(&port).is_none()
+            && baremetal.node(node, deadline).await?.provision_state != ProvisionState::Active
+        {
+            return Ok(State::new(true, "attached; the deployment will bind it".to_owned()));
+        }
+        let reading = format!("bound to {}, {}", host(&port).unwrap_or("nothing"), port.status);
+        Ok(State::new(is_attached && host(&port) == Some(node.as_str()), reading))
+    }
+
+    pub(super) async fn attach_vif(
+        &self,
+        wish: &Wish,
+        (node, nic): (&NodeUuid, &PortUuid),
+        vif: &PortId,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        let (port, baremetal) = (self.cloud.network().port(vif, deadline).await?, self.cloud.baremetal());
+        if let Some(other) = host(&port).filter(|host| *host != node.as_str()) {
+            let why = Refusal::HeldByOther(format!("node {other}"));
+            return Err(ProviderError::Refused { doing: wish.to_string(), why });
+        }
+        self.forget(wish, &port, permit, deadline).await?;
+        let nic =
+            baremetal.nic(nic, deadline).await?.ok_or_else(|| ProviderError::Configuration(no_nic(nic)))?;
+        Ok(baremetal.attach_vif(node, vif, Some(&nic), permit, deadline).await?)
+    }
+
+    /// Lets Ironic forget that the port was a node's. Whatever it notes it unbinds when it undeploys that node, also if the port is
+    /// another's by then; and a request that waits for the node's lock may be carried out when it is. So nobody else gets the
+    /// port before, and nothing is sent while the node is locked.
+    async fn forget(
+        &self,
+        wish: &Wish,
+        port: &Port,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        let Some(from) = taken_from(port) else { return Ok(()) };
+        let (from, baremetal) = (id::<NodeUuid>(from)?, self.cloud.baremetal());
+        let noted = match self.vifs(&from, deadline).await {
+            Err(error) if error.is_absent() => return Ok(()),
+            noted => noted?,
+        };
+        if !noted.contains(&port.id) {
+            return Ok(());
+        }
+        if let Some(holder) = baremetal.node(&from, deadline).await?.reservation {
+            let why = format!("node {from}, from which it is to be detached, is locked by {holder}");
+            return Err(ProviderError::Refused { doing: wish.to_string(), why: Refusal::DeviceRefused(why) });
+        }
+        Ok(baremetal.detach_vif(&from, &port.id, permit, deadline).await?)
+    }
+}
+
+/// Where the port is bound.
+fn host(port: &Port) -> Option<&str> {
+    port.host_id.as_deref().filter(|host| !host.is_empty())
+}
+
+fn taken_from(port: &Port) -> Option<&str> {
+    port.profile.get(FROM).and_then(Value::as_str)
+}
+
+fn no_nic(nic: &PortUuid) -> String {
+    format!("Ironic has no port or port group {nic}")
+}

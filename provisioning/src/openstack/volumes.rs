@@ -1,0 +1,235 @@
+//! Takes a Cinder volume from one node and gives it to another.
+//!
+//! Cinder reports its database, not the storage. With its default back end (LVM with tgtadm) a detached node gets back in as soon as
+//! the volume is exported for the spare: the target keeps its name and CHAP secret and admits any initiator
+//! (cinder/volume/targets/{iscsi,tgt}.py). The API does not tell such back ends from others, so only the operator can.
+
+use super::*;
+
+/// A volume, and who has it.
+struct Held {
+    volume: Volume,
+    /// Made for the node by Ironic, which records no connector.
+    by_ironic: Vec<Attachment>,
+    /// Made for the server on the node by Nova, with a connector.
+    by_nova: Vec<Attachment>,
+    others: Vec<Attachment>,
+}
+
+impl Openstack {
+    pub(super) async fn is_revoked(
+        &self,
+        volume: &str,
+        holder: &str,
+        deadline: Instant,
+    ) -> Result<State, ProviderError> {
+        let held = self.held_with_server(volume, holder, deadline).await?;
+        let is_free = !held.is_own() && !held.is_taken() && held.volume.status != VolumeState::Detaching;
+        // Cinder lets Ironic attach a shared volume again, whoever has it by then.
+        if !is_free
+            || held.volume.multiattach && self.target(&held.volume.id, holder, deadline).await?.is_some()
+        {
+            return Ok(State::new(false, held.reading()));
+        }
+        Ok(isolated(held.reading(), self.revocation_doubt(&held.volume, holder, deadline).await?))
+    }
+
+    /// Why a detached node might still reach this volume, whichever node it is.
+    pub(super) fn backend_doubt(&self, volume: &Volume) -> Option<String> {
+        match volume.backend() {
+            Some(backend) if self.trust.volume_backends.contains(&backend) => None,
+            Some(backend) => Some(format!(
+                "Cinder does not report whether back end {backend} locks a detached node out (LVM with tgtadm does not); \
+                 if yours does, add it to the provider's trust.volume_backends"
+            )),
+            None => Some(
+                "Cinder does not show the volume's back end; give the members' user the role admin"
+                    .to_owned(),
+            ),
+        }
+    }
+
+    /// Why this node might still reach the volume without an attachment.
+    async fn revocation_doubt(
+        &self,
+        volume: &Volume,
+        holder: &str,
+        deadline: Instant,
+    ) -> Result<Option<String>, ProviderError> {
+        if let Some(why) = self.backend_doubt(volume) {
+            return Ok(Some(why));
+        }
+        let node = self.node(Some(holder), deadline).await?;
+        // Ironic gets access first and records the attachment afterwards (`attach_volumes` in ironic/common/cinder.py).
+        let why = if !matches!(volume.status, VolumeState::Available | VolumeState::InUse) {
+            "in this status a node may have access without an attachment; check the volume in Cinder"
+        } else if node.storage_interface.as_deref() != Some("cinder") {
+            "the node does not get its volumes through Cinder; set its storage_interface to cinder"
+        } else if self.peer(holder, deadline).await?.is_none() {
+            "storage was not told whom to lock out; give the node a volume connector in Ironic"
+        } else {
+            return Ok(None);
+        };
+        Ok(Some(why.to_owned()))
+    }
+
+    pub(super) async fn revoke(
+        &self,
+        wish: &Wish,
+        volume: &str,
+        holder: &str,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        let (held, volumes) = (self.held_with_server(volume, holder, deadline).await?, self.cloud.volumes());
+        if !held.is_own() && held.is_taken() {
+            return Err(held.by_other(wish));
+        }
+        // Storage first: the attachment is all that can be read back, so it must go last.
+        if held.is_own()
+            && let Some(peer) = self.peer(holder, deadline).await?
+        {
+            volumes.end_connection(&held.volume.id, &peer, permit, deadline).await?;
+        }
+        // Deleting Ironic's attachment leaves the export in place. Detaching removes it, for every user of the volume.
+        let is_shared = held.volume.multiattach || !held.others.is_empty();
+        for attachment in &held.by_ironic {
+            match is_shared {
+                true => volumes.delete_attachment(&attachment.id, permit, deadline).await?,
+                false => volumes.detach(attachment, permit, deadline).await?,
+            }
+        }
+        for attachment in &held.by_nova {
+            volumes.delete_attachment(&attachment.id, permit, deadline).await?;
+        }
+        if held.volume.multiattach
+            && let Some(target) = self.target(&held.volume.id, holder, deadline).await?
+        {
+            self.cloud.baremetal().delete_volume_target(&target.uuid, permit, deadline).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn is_attached(
+        &self,
+        volume: &str,
+        holder: &str,
+        deadline: Instant,
+    ) -> Result<State, ProviderError> {
+        let held = self.held(volume, holder, deadline).await?;
+        let is_noted = self.target(&held.volume.id, holder, deadline).await?.is_some();
+        let noted = if is_noted { "noted at the node" } else { "not noted at the node" };
+        Ok(State::new(!held.is_taken() && is_noted, format!("{}; {noted}", held.reading())))
+    }
+
+    pub(super) async fn attach(
+        &self,
+        wish: &Wish,
+        (volume, boot_index): (&str, u32),
+        holder: &str,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        let held = self.held(volume, holder, deadline).await?;
+        if held.is_taken() {
+            return Err(held.by_other(wish));
+        }
+        let (node_uuid, volume_type) = (id(holder)?, "iscsi".to_owned());
+        let target = VolumeTargetWish { node_uuid, volume_type, boot_index, volume_id: held.volume.id };
+        self.cloud.baremetal().create_volume_target(&target, permit, deadline).await?;
+        Ok(())
+    }
+
+    /// Refuses the wish if anybody has the volume.
+    pub(super) async fn ensure_unattached(
+        &self,
+        wish: &Wish,
+        volume: &str,
+        deadline: Instant,
+    ) -> Result<(), ProviderError> {
+        let held = self.attachments(volume, deadline).await?;
+        if held.others.is_empty() { Ok(()) } else { Err(held.by_other(wish)) }
+    }
+
+    /// The volume, with all its attachments as those of others.
+    async fn attachments(&self, volume: &str, deadline: Instant) -> Result<Held, ProviderError> {
+        let volume = self.cloud.volumes().volume(&id(volume)?, deadline).await?;
+        let others = self.cloud.volumes().attachments(&volume.id, deadline).await?;
+        Ok(Held { volume, by_ironic: vec![], by_nova: vec![], others })
+    }
+
+    /// Ironic attaches for the node's UUID, or for an instance that it notes in the volume's metadata.
+    async fn held(&self, volume: &str, holder: &str, deadline: Instant) -> Result<Held, ProviderError> {
+        let mut held = self.attachments(volume, deadline).await?;
+        let noted = held.volume.metadata.get(&format!("ironic_node_{holder}"));
+        let noted: Option<Value> = noted.and_then(|text| serde_json::from_str(text).ok());
+        let noted = noted.as_ref().and_then(|noted| noted.get("instance_uuid")).and_then(Value::as_str);
+        held.by_ironic =
+            held.others.extract_if(.., |it| is_for(it, Some(holder)) || is_for(it, noted)).collect();
+        Ok(held)
+    }
+
+    /// Nova attaches for its server, which is the node's `instance_uuid`, and Ironic then notes nothing (`attach_volumes` in
+    /// ironic/common/cinder.py). Not for a spare: a server on that is somebody else's.
+    async fn held_with_server(
+        &self,
+        volume: &str,
+        holder: &str,
+        deadline: Instant,
+    ) -> Result<Held, ProviderError> {
+        let mut held = self.held(volume, holder, deadline).await?;
+        if !held.others.is_empty() {
+            let server = self.node(Some(holder), deadline).await?.instance_uuid;
+            held.by_nova = held.others.extract_if(.., |it| is_for(it, server.as_deref())).collect();
+        }
+        Ok(held)
+    }
+
+    /// The node as storage knows it. Reading Ironic waits for no lock.
+    async fn peer(&self, holder: &str, deadline: Instant) -> Result<Option<Peer>, ProviderError> {
+        let node = id::<NodeUuid>(holder)?;
+        let connectors = self.cloud.baremetal().volume_connectors(Some(&node), deadline).await?;
+        Ok(Peer::new(&node, &connectors))
+    }
+
+    /// Ironic's note that the node is to have the volume.
+    async fn target(
+        &self,
+        volume: &VolumeId,
+        holder: &str,
+        deadline: Instant,
+    ) -> Result<Option<VolumeTarget>, ProviderError> {
+        let targets = self.cloud.baremetal().volume_targets(Some(&id(holder)?), deadline).await?;
+        Ok(targets.into_iter().find(|target| target.volume_id == *volume))
+    }
+}
+
+impl Held {
+    fn is_own(&self) -> bool {
+        !self.by_ironic.is_empty() || !self.by_nova.is_empty()
+    }
+
+    /// True if only one may have it, and somebody else does.
+    fn is_taken(&self) -> bool {
+        !self.volume.multiattach && !self.others.is_empty()
+    }
+
+    fn reading(&self) -> String {
+        let whose = |it: &Attachment| it.instance.clone().unwrap_or_else(|| format!("attachment {}", it.id));
+        let all: Vec<String> =
+            self.by_ironic.iter().chain(&self.by_nova).chain(&self.others).map(whose).collect();
+        match all.is_empty() {
+            true => format!("{:?}, nobody has it", self.volume.status),
+            false => format!("{:?}, attached for {}", self.volume.status, all.join(", ")),
+        }
+    }
+
+    /// The refusal, naming who has it.
+    fn by_other(&self, wish: &Wish) -> ProviderError {
+        ProviderError::Refused { doing: wish.to_string(), why: Refusal::HeldByOther(self.reading()) }
+    }
+}
+
+fn is_for(attachment: &Attachment, instance: Option<&str>) -> bool {
+    instance.is_some() && attachment.instance.as_deref() == instance
+}

@@ -1,0 +1,103 @@
+//! What differs between the moods of a cloud, beyond the rows that all providers share.
+
+use super::*;
+use serde_json::json;
+
+fn action(is_it: fn(&Action) -> bool) -> Action {
+    cloud_actions().into_iter().find(is_it).unwrap()
+}
+
+/// Each isolation, with the check that announces it.
+fn isolations() -> [(Action, Check); 2] {
+    let provider = || "cloud".parse::<ProviderId>().unwrap();
+    let volume = Volume { provider: provider(), volume: cloud::HELD.parse().unwrap() };
+    let port = SwitchPort { provider: provider(), port: cloud::NIC.to_owned() };
+    [
+        (action(|it| matches!(it, Action::Revoke { .. })), Check::Volume(volume)),
+        (action(|it| matches!(it, Action::ClosePort { .. })), Check::Port(port)),
+    ]
+}
+
+#[tokio::test]
+async fn what_cannot_be_proven_is_known_beforehand() {
+    for mood in Mood::ALL {
+        let device = Device::start(Face::Cloud(mood), Script::Obey).await;
+        for (_, asked) in isolations() {
+            match (found(&device, &asked, PATIENCE).await, mood.isolates()) {
+                (Finding::Fine, true) | (Finding::Unprovable(_), false) => {}
+                (finding, _) => panic!("{mood:?}, {asked}: {finding:?}"),
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_cloud_that_nobody_vouches_for_proves_no_isolation() {
+    let device = Device::start(CLOUD, Script::Obey).await;
+    let mut kind = cloud_kind(&device.url());
+    let ProviderKind::Openstack { trust, .. } = &mut kind else { panic!("{kind:?}") };
+    *trust = CloudTrust::default();
+    let backend = Backend::from_config(&kind, b"token", Us::nobody()).unwrap();
+    for ((action, asked), key) in
+        isolations().into_iter().zip(["trust.volume_backends", "trust.port_unbinding"])
+    {
+        let deadline = Instant::now() + PATIENCE;
+        let finding = check(&backend, &asked, deadline).await;
+        assert!(matches!(&finding, Finding::Unprovable(why) if why.contains(key)), "{finding:?}");
+        let outcome =
+            carry_out(&backend, &effect(&action, 7), Some(known_as(CLOUD, &action)), &Always, deadline).await;
+        assert!(matches!(&outcome, Outcome::Done(Seen::Asked(why)) if why.contains(key)), "{outcome:?}");
+    }
+    assert_eq!(device.changes(), 2, "both are requested all the same");
+}
+
+#[test]
+fn a_trusted_back_end_is_named_without_its_pool() {
+    for (name, is_good) in [("storage@lio", true), ("storage@lio#pool", false), ("lio", false)] {
+        let mut kind = cloud_kind("http://127.0.0.1:1");
+        let ProviderKind::Openstack { trust, .. } = &mut kind else { panic!("{kind:?}") };
+        trust.volume_backends = [name.to_owned()].into();
+        assert_eq!(kind.check().is_ok(), is_good, "{name}");
+    }
+}
+
+/// Or cleaning that spare would unbind the port under the next one.
+#[tokio::test]
+async fn a_port_that_was_attached_but_never_bound_is_taken_back_too() {
+    let device = Device::start(Face::Cloud(Mood::Caracal), Script::Obey).await;
+    let [_, (close, _)] = isolations();
+    for step in [close.clone(), action(|it| matches!(it, Action::AttachVif { .. })), close] {
+        assert!(is_done(&run(&device, &step, 7, &Always, PATIENCE).await), "{step}");
+    }
+    assert_eq!(device.asked_for()["port"]["binding:profile"], json!({ "ha_from": cloud::NODE }));
+}
+
+#[tokio::test]
+async fn the_configuration_drive_has_the_addresses_on_the_spares_bond() {
+    let device = Device::start(Face::Cloud(Mood::Caracal), Script::Obey).await;
+    crate::done(
+        run(&device, &action(|it| matches!(it, Action::AttachVif { .. })), 7, &Always, PATIENCE).await,
+    );
+    assert!(is_done(
+        &run(&device, &action(|it| matches!(it, Action::SetBoot { .. })), 7, &Always, PATIENCE).await
+    ));
+    let network = "88888888-8888-4888-8888-888888888888";
+    let expected = json!({
+        "links": [
+            { "id": "iface0", "type": "phy", "ethernet_mac_address": "52:54:00:00:00:02", "mtu": 9000 },
+            { "id": "iface1", "type": "phy", "ethernet_mac_address": "52:54:00:00:00:03", "mtu": 9000 },
+            { "id": "bond0", "type": "bond", "ethernet_mac_address": "52:54:00:00:00:01", "mtu": 9000,
+              "bond_mode": "802.3ad", "bond_links": ["iface0", "iface1"] },
+        ],
+        "networks": [
+            { "id": "network0", "type": "ipv4", "link": "bond0", "network_id": network,
+              "ip_address": "192.0.2.7", "netmask": "255.255.255.128",
+              "routes": [{ "network": "198.51.100.0", "netmask": "255.255.255.0", "gateway": "192.0.2.2" }] },
+            { "id": "network1", "type": "ipv6", "link": "bond0", "network_id": network,
+              "ip_address": "2001:db8::7", "netmask": "ffff:ffff:ffff:ffff::",
+              "routes": [{ "network": "::", "netmask": "::", "gateway": "2001:db8::1" }] },
+        ],
+        "services": [{ "type": "dns", "address": "192.0.2.3" }],
+    });
+    assert_eq!(device.asked_for()["configdrive"]["network_data"], expected);
+}
