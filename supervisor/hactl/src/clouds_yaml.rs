@@ -12,6 +12,7 @@ use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 use supervisor::client::Entrance;
 use supervisor::document;
@@ -45,41 +46,70 @@ pub(crate) enum CloudsError {
     Key { file: PathBuf, cloud: String, key: String, why: String },
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Places {
-    /// In this order; the first file that is there counts.
+    /// Candidates for `clouds.yaml`; the first that may be read counts.
     files: Vec<PathBuf>,
+    /// The same for `secure.yaml`.
+    secure_files: Vec<PathBuf>,
     home: Option<PathBuf>,
+    /// `OS_PASSWORD`.
+    password: Option<Secret>,
 }
 
 impl Places {
-    /// As OpenStack's own clients: `OS_CLIENT_CONFIG_FILE`, this directory, the user's, the machine's.
+    /// The search path of openstacksdk (`CONFIG_SEARCH_PATH` in openstack/config/loader.py).
     pub(crate) fn of(environment: impl Fn(&str) -> Option<std::ffi::OsString>) -> Places {
-        let set = |name: &str| environment(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let home = set("HOME");
-        let named = set("OS_CLIENT_CONFIG_FILE");
-        let user = home.as_ref().map(|home| home.join(".config/openstack/clouds.yaml"));
-        let fixed = ["clouds.yaml", "/etc/openstack/clouds.yaml"].map(PathBuf::from);
-        let [here, machine] = fixed;
-        Places { files: named.into_iter().chain([here]).chain(user).chain([machine]).collect(), home }
+        let value = |name: &str| environment(name).filter(|value| !value.is_empty());
+        let set = |name: &str| value(name).map(PathBuf::from);
+        let config = |home: &str| set(home).map(|home| home.join(".config"));
+        let user =
+            [set("XDG_CONFIG_HOME"), config("SNAP_REAL_HOME")].map(|dir| dir.or_else(|| config("HOME")));
+        let site = value("XDG_CONFIG_DIRS").unwrap_or_else(|| "/etc/xdg".into());
+        let roots = user.into_iter().flatten().chain(std::env::split_paths(&site)).chain(["/etc".into()]);
+        let mut directories = vec![PathBuf::new()];
+        directories.extend(roots.map(|root| root.join("openstack")));
+        directories.dedup();
+        let candidates = |variable: &str, stem: &str| {
+            let names =
+                |dir: &PathBuf| ["yaml", "yml", "json"].map(|suffix| dir.join(format!("{stem}.{suffix}")));
+            set(variable).into_iter().chain(directories.iter().flat_map(names)).collect::<Vec<_>>()
+        };
+        let mut secure_files = candidates("OS_CLIENT_SECURE_FILE", "secure");
+        // Beyond openstacksdk: the one beside a clouds.yaml that is named outright goes before the search path.
+        if let Some(named) = set("OS_CLIENT_CONFIG_FILE") {
+            secure_files.insert(
+                usize::from(set("OS_CLIENT_SECURE_FILE").is_some()),
+                named.with_file_name("secure.yaml"),
+            );
+        }
+        let password = value("OS_PASSWORD").and_then(|text| text.into_string().ok()).map(Secret::new);
+        Places {
+            files: candidates("OS_CLIENT_CONFIG_FILE", "clouds"),
+            secure_files,
+            home: set("HOME"),
+            password,
+        }
     }
 
-    /// How to enter this cloud.
+    /// How to enter this cloud. A missing password is taken from `OS_PASSWORD`, or asked for on the terminal.
     ///
     /// # Errors
     /// [`CloudsError`]; it shows nothing secret.
     pub(crate) fn entrance(&self, cloud: &str) -> Result<Entrance, CloudsError> {
-        let file = self.files.iter().find(|file| file.exists());
+        // If none may be read, reading the first that exists says why.
+        let file = readable(&self.files).or_else(|| self.files.iter().find(|file| file.exists()));
         let file = file.ok_or_else(|| CloudsError::NoFile(self.files.clone()))?;
-        let secure = file.with_file_name("secure.yaml");
         let mut entries = read(file)?;
-        let mut described = entries.remove(cloud).ok_or_else(|| no_cloud(file, cloud, &entries))?;
-        if secure.exists() {
-            described.merge(read(&secure)?.remove(cloud).unwrap_or_default());
+        if let Some(secure) = readable(&self.secure_files) {
+            for (name, secrets) in read(secure)? {
+                entries.entry(name).or_default().merge(secrets);
+            }
         }
+        let described = entries.remove(cloud).ok_or_else(|| no_cloud(file, cloud, &entries))?;
+        let password = || self.password.clone().map_or_else(|| prompt(cloud), Ok);
         let bad =
             |(key, why): Bad| CloudsError::Key { file: file.clone(), cloud: cloud.to_owned(), key, why };
-        let Meant { keystone, cacert, identity } = described.meant().map_err(bad)?;
+        let Meant { keystone, cacert, identity } = described.meant(password).map_err(bad)?;
         let credentials = match identity {
             Identity::Enter(credentials) => credentials,
             Identity::Shown(token) => return Ok(Entrance::Token(token)),
@@ -103,6 +133,21 @@ impl Places {
         };
         path.map(|path| files::read_text(&path).map_err(CloudsError::File)).transpose()
     }
+}
+
+fn readable(files: &[PathBuf]) -> Option<&PathBuf> {
+    files.iter().find(|file| nix::unistd::access(file.as_path(), nix::unistd::AccessFlags::R_OK).is_ok())
+}
+
+/// Horizon's clouds.yaml has no password.
+fn prompt(cloud: &str) -> Result<Secret, Bad> {
+    let missing =
+        |why: &str| bad("auth.password", format!("{why}; put it in secure.yaml or set OS_PASSWORD"));
+    if !std::io::stdin().is_terminal() {
+        return Err(missing("it is missing"));
+    }
+    let typed = rpassword::prompt_password(format!("Password for {cloud}: "));
+    typed.map(Secret::new).map_err(|error| missing(&format!("cannot read it from the terminal: {error}")))
 }
 
 fn no_cloud(file: &Path, name: &str, entries: &BTreeMap<String, Entry>) -> CloudsError {
@@ -212,7 +257,7 @@ impl Entry {
         self.others.extend(secure.others);
     }
 
-    fn meant(self) -> Result<Meant, Bad> {
+    fn meant(self, password: impl FnOnce() -> Result<Secret, Bad>) -> Result<Meant, Bad> {
         let setting = |key: &str| self.settings.get(key).map(|value| value.to_ascii_lowercase());
         if setting("verify").is_some_and(|value| ["false", "no", "off", "n", "0"].contains(&value.as_str())) {
             return Err(bad("verify", NOT_UNVERIFIED));
@@ -234,8 +279,9 @@ impl Entry {
         let keystone = auth.needed("auth_url")?.to_string();
         let identity = match kind {
             "password" | "v3password" => {
-                let (user, password) = (auth.user()?, auth.needed("password")?);
-                let scope = auth.project()?.ok_or_else(|| bad("auth.project_name", NO_PROJECT))?;
+                let user = auth.user()?;
+                let scope = auth.project().ok_or_else(|| bad("auth.project_name", NO_PROJECT))?;
+                let password = auth.take("password").map_or_else(password, Ok)?;
                 Identity::Enter(Credentials::Password { user, password, scope: Scope::Project(scope) })
             }
             "v3applicationcredential" => {
@@ -245,7 +291,7 @@ impl Entry {
             }
             "token" | "v3token" => {
                 let token = auth.needed("token")?;
-                match auth.project()? {
+                match auth.project() {
                     Some(project) => {
                         Identity::Enter(Credentials::Token { token, scope: Scope::Project(project) })
                     }
@@ -290,6 +336,9 @@ fn is_harmless(key: &str) -> Result<(), Bad> {
     }
 }
 
+/// Keys, less `_id` or `_name`, that give the domain of both user and project.
+const SHARED_DOMAINS: [&str; 2] = ["domain", "default_domain"];
+
 /// What is left of `auth`.
 struct Auth(BTreeMap<String, Secret>);
 
@@ -304,47 +353,44 @@ impl Auth {
 
     fn user(&mut self) -> Result<Reference, Bad> {
         let domain = self.domain("user_domain");
-        match self.either("user_id", "username")? {
+        match self.either("user_id", "username") {
             Some(Either::Id(id)) => Ok(Reference::Id(id)),
-            Some(Either::Name(name)) => Ok(Reference::Name { name, domain: domain? }),
+            Some(Either::Name(name)) => Ok(Reference::Name { name, domain }),
             None => Err(bad("auth.username", "it is missing")),
         }
     }
 
-    fn project(&mut self) -> Result<Option<Reference>, Bad> {
+    fn project(&mut self) -> Option<Reference> {
         let domain = self.domain("project_domain");
-        self.default_domain_is_used();
-        Ok(match self.either("project_id", "project_name")? {
-            Some(Either::Id(id)) => Some(Reference::Id(id)),
-            Some(Either::Name(name)) => Some(Reference::Name { name, domain: domain? }),
-            None => None,
-        })
-    }
-
-    fn domain(&mut self, kind: &str) -> Result<Domain, Bad> {
-        let own = self.either(&format!("{kind}_id"), &format!("{kind}_name"))?;
-        let default = |key: &str| self.0.get(key).map(|value| value.to_string());
-        Ok(match (own, default("default_domain_id"), default("default_domain_name")) {
-            (Some(Either::Id(id)), ..) | (None, Some(id), _) => Domain::Id(id),
-            (Some(Either::Name(name)), ..) | (None, None, Some(name)) => Domain::Name(name),
-            (None, None, None) => Domain::Id(DOMAIN.to_owned()),
-        })
-    }
-
-    /// The user's domain is read before the project's.
-    fn default_domain_is_used(&mut self) {
-        self.take("default_domain_id");
-        self.take("default_domain_name");
-    }
-
-    fn either(&mut self, id: &str, name: &str) -> Result<Option<Either>, Bad> {
-        match (self.take(id), self.take(name)) {
-            // An id says more than a name, and a name beside it that is another's would not be seen.
-            (Some(_), Some(_)) => Err(bad(&format!("auth.{name}"), format!("give either this or `{id}`"))),
-            (Some(id), None) => Ok(Some(Either::Id(id.to_string()))),
-            (None, Some(name)) => Ok(Some(Either::Name(name.to_string()))),
-            (None, None) => Ok(None),
+        // The user's domain has been read by now.
+        for shared in SHARED_DOMAINS {
+            self.either(&format!("{shared}_id"), &format!("{shared}_name"));
         }
+        Some(match self.either("project_id", "project_name")? {
+            Either::Id(id) => Reference::Id(id),
+            Either::Name(name) => Reference::Name { name, domain },
+        })
+    }
+
+    fn domain(&mut self, kind: &str) -> Domain {
+        let own = self.either(&format!("{kind}_id"), &format!("{kind}_name"));
+        let get = |key: String| self.0.get(&key).map(|value| value.to_string());
+        let shared = |kind| {
+            get(format!("{kind}_id"))
+                .map(Either::Id)
+                .or_else(|| get(format!("{kind}_name")).map(Either::Name))
+        };
+        match own.or_else(|| SHARED_DOMAINS.into_iter().find_map(shared)) {
+            Some(Either::Id(id)) => Domain::Id(id),
+            Some(Either::Name(name)) => Domain::Name(name),
+            None => Domain::Id(DOMAIN.to_owned()),
+        }
+    }
+
+    /// The id wins, as in keystoneauth1/identity/v3/base.py; Horizon writes both.
+    fn either(&mut self, id: &str, name: &str) -> Option<Either> {
+        let name = self.take(name).map(|name| Either::Name(name.to_string()));
+        self.take(id).map(|id| Either::Id(id.to_string())).or(name)
     }
 
     /// Nothing was said that was not understood.
@@ -397,7 +443,7 @@ clouds:
   above: { username: eve, auth: { auth_url: http://c } }
   sso: { auth_type: v3oidcpassword, auth: { auth_url: http://c } }
   trust: { auth: { auth_url: http://c, username: eve, password: geheim, project_name: p, trust_id: t } }
-  both: { auth: { auth_url: http://c, username: eve, user_id: u, password: geheim, project_name: p } }
+  both: { auth: { auth_url: http://c, username: eve, user_id: u, password: geheim, project_name: p, domain_name: D } }
   mixed: { auth_type: v3applicationcredential, auth: { auth_url: http://c, application_credential_id: a, application_credential_secret: geheim, project_id: p } }
 ";
 
@@ -407,7 +453,10 @@ clouds:
             Identity::Enter(credentials) => format!("{} {credentials:?}", it.keystone),
             Identity::Shown(token) => format!("shown {}", *token),
         };
-        entry.meant().map(told).map_err(|(key, why)| format!("{key}: {why}"))
+        entry
+            .meant(|| Err(bad("auth.password", "it is missing")))
+            .map(told)
+            .map_err(|(key, why)| format!("{key}: {why}"))
     }
 
     #[test]
@@ -422,6 +471,7 @@ clouds:
                 "domains",
                 "http://c Password(Name { name: \"eve\", domain: Name(\"D\") }, Project(Name { name: \"p\", domain: Name(\"D\") }))",
             ),
+            ("both", "http://c Password(Id(\"u\"), Project(Name { name: \"p\", domain: Name(\"D\") }))"),
             ("app", "http://c Application(a1)"),
             ("token", "shown geheim"),
             ("scoped", "http://c Token(Project(Name { name: \"p\", domain: Id(\"d\") }))"),
@@ -449,7 +499,6 @@ clouds:
             ("above", "username: it is understood below `auth` only"),
             ("sso", "auth_type: only password, "),
             ("trust", "auth.trust_id: it is not understood"),
-            ("both", "auth.username: give either"),
             ("mixed", "auth.project_id: it is not understood with the auth_type v3applicationcredential"),
         ] {
             let said = meant(name).unwrap_err();
@@ -457,48 +506,82 @@ clouds:
         }
     }
 
+    /// The search path with every variable set, as far as it is below this directory.
+    fn places(dir: &Path) -> Places {
+        let mut places = Places::of(|name| {
+            let path = match name {
+                "OS_PASSWORD" => return Some("from the environment".into()),
+                "HOME" => "home",
+                "XDG_CONFIG_HOME" => "xdg",
+                "XDG_CONFIG_DIRS" => "site",
+                "OS_CLIENT_CONFIG_FILE" => "named/mine",
+                "OS_CLIENT_SECURE_FILE" => "vault/mine",
+                _ => return None,
+            };
+            Some(dir.join(path).into())
+        });
+        assert_eq!(places.files[1], Path::new("clouds.yaml"));
+        assert_eq!(places.files.last().unwrap(), Path::new("/etc/openstack/clouds.json"));
+        places.files.retain(|file| file.starts_with(dir));
+        places.secure_files.retain(|file| file.starts_with(dir));
+        places
+    }
+
+    fn write(file: &Path, text: &str) {
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, text).unwrap();
+    }
+
     #[test]
-    fn the_first_file_counts_and_secure_yaml_beside_it_counts_more() {
+    fn files_are_found_in_the_order_of_openstacksdk() {
         let dir = tempfile::tempdir().unwrap();
-        let home = dir.path().join(".config/openstack");
-        std::fs::create_dir_all(&home).unwrap();
-        let environment = |name: &str| match name {
-            "HOME" => Some(dir.path().as_os_str().to_owned()),
-            "OS_CLIENT_CONFIG_FILE" => Some(dir.path().join("named/clouds.yaml").into_os_string()),
-            _ => None,
-        };
-        let places = Places::of(environment);
-        assert_eq!(places.files[0], dir.path().join("named/clouds.yaml"));
-        assert_eq!(
-            places.files[1..],
-            [PathBuf::from("clouds.yaml"), home.join("clouds.yaml"), "/etc/openstack/clouds.yaml".into()]
-        );
+        let places = places(dir.path());
         let nowhere = places.entrance("c").unwrap_err().to_string();
         assert!(nowhere.starts_with("there is no clouds.yaml; looked for "), "{nowhere}");
+        // Each overrides all before it.
+        for file in [
+            "site/openstack/clouds.json",
+            "home/.config/openstack/clouds.yml",
+            "home/.config/openstack/clouds.yaml",
+            "xdg/openstack/clouds.yaml",
+            "named/mine",
+            "site/openstack/secure.yml",
+            "home/.config/openstack/secure.yaml",
+            "named/secure.yaml",
+            "vault/mine",
+        ] {
+            let text = serde_json::json!({ "clouds": { "c": { "auth": { "auth_url": "http://c", "token": file } } } });
+            write(&dir.path().join(file), &text.to_string());
+            assert!(
+                matches!(places.entrance("c").unwrap(), Entrance::Token(token) if *token == file),
+                "{file}"
+            );
+        }
+        let unknown = places.entrance("d").unwrap_err().to_string();
+        assert!(unknown.ends_with("there is no cloud \"d\"; did you mean `c`?"), "{unknown}");
+    }
 
-        let token = |token: &str| {
-            format!(
-                "clouds:\n  c:\n    auth_type: token\n    auth:\n      auth_url: http://c\n      token: {token}\n"
-            )
+    /// The keys are those of Horizon's api_access/clouds.yaml.template.
+    #[test]
+    fn the_file_that_horizon_offers_works_unchanged() {
+        let dir = tempfile::tempdir().unwrap();
+        let auth = "auth_url: http://c, username: eve, project_id: p1, project_name: shop, user_domain_name: Default";
+        let text =
+            format!("clouds: {{ c: {{ auth: {{ {auth} }}, regions: [one, two], interface: public }} }}");
+        write(&dir.path().join("named/mine"), &text);
+        let password = || match places(dir.path()).entrance("c").unwrap() {
+            Entrance::Keystone(Settings {
+                credentials: Credentials::Password { password, scope, .. },
+                ..
+            }) => {
+                assert_eq!(format!("{scope:?}"), "Project(Id(\"p1\"))");
+                password.to_string()
+            }
+            other => panic!("{other:?}"),
         };
-        std::fs::write(home.join("clouds.yaml"), token("one")).unwrap();
-        let shown = || match places.entrance("c").unwrap() {
-            Entrance::Token(token) => token.to_string(),
-            Entrance::Keystone(other) => panic!("{other:?}"),
-        };
-        assert_eq!(shown(), "one");
-        std::fs::write(home.join("secure.yaml"), "clouds: { c: { auth: { token: two } } }").unwrap();
-        assert_eq!(shown(), "two");
-        std::fs::create_dir(dir.path().join("named")).unwrap();
-        std::fs::write(dir.path().join("named/clouds.yaml"), token("three")).unwrap();
-        assert_eq!(shown(), "three", "no secure.yaml is beside it");
-        assert!(
-            places
-                .entrance("d")
-                .unwrap_err()
-                .to_string()
-                .ends_with("there is no cloud \"d\"; did you mean `c`?")
-        );
+        assert_eq!(password(), "from the environment");
+        write(&dir.path().join("vault/mine"), "clouds: { c: { auth: { password: filed } } }");
+        assert_eq!(password(), "filed");
     }
 
     #[test]
@@ -525,7 +608,7 @@ clouds:
             let lines = format!("clouds:\n  c:\n    auth:\n      {text}\n");
             for text in [text, nested, mapped, lines] {
                 if let Ok(entries) = parse(&text) {
-                    entries.into_values().for_each(|entry| drop(entry.meant()));
+                    entries.into_values().for_each(|entry| drop(entry.meant(|| Err(bad("auth.password", "it is missing")))));
                 }
             }
         }
