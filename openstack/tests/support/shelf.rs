@@ -53,6 +53,8 @@ impl Shelf {
         let mut node = recorded("nodes", "nodes");
         node["uuid"] = json!(uuid(NODE, number));
         node["name"] = json!(format!("bm-{number}"));
+        // Each recording has another project id.
+        node["owner"] = json!("36f35fbac7b8412884b3a6862060c643");
         node["properties"] = json!({
             "cpus": "64", "memory_mb": 262_144, "local_gb": 893, "cpu_arch": "x86_64",
             "capabilities": "boot_mode:uefi,has_ssd:true,nic_capacity:25Gb",

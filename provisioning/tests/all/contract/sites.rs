@@ -6,7 +6,7 @@ use vocabulary::Seen;
 
 fn isolations() -> impl Iterator<Item = (Face, Action)> {
     let isolates = |action: &Action| matches!(action, Action::Revoke { .. } | Action::ClosePort { .. });
-    cases().into_iter().filter(move |(face, action)| *face != Face::Cloud && isolates(action))
+    cases().into_iter().filter(move |(face, action)| !matches!(face, Face::Cloud(_)) && isolates(action))
 }
 
 #[tokio::test]
