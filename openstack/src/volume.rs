@@ -118,7 +118,6 @@ pub struct Connector {
     pub ip: String,
     /// True if it reaches storage over several paths.
     pub multipath: bool,
-    /// Its processor.
     pub platform: String,
     pub os_type: String,
 }

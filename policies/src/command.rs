@@ -84,10 +84,7 @@ impl From<PolicyDocument> for PolicyTable {
 #[serde(rename_all = "snake_case")]
 pub enum Command {
     /// An operator's remark, kept in the history.
-    Note {
-        /// The remark.
-        text: String,
-    },
+    Note { text: String },
     /// `hactl apply`: describe providers, nodes, instances, policies. All or nothing.
     Describe(Box<Documents>),
     /// `hactl policy set`.
@@ -232,11 +229,20 @@ impl std::fmt::Display for Object {
 #[serde(rename_all = "snake_case")]
 pub enum Step {
     /// Every member supports this level: later entries are applied by its rules.
-    Raise { level: Level },
+    Raise {
+        level: Level,
+    },
     /// The cluster's belief about a node has changed.
-    Judge { node: NodeId, verdict: Verdict, evidence: Evidence },
+    Judge {
+        node: NodeId,
+        verdict: Verdict,
+        evidence: Evidence,
+    },
     /// A failed node is not acted on, and why: a committed refusal.
-    Withhold { node: NodeId, why: Waiting },
+    Withhold {
+        node: NodeId,
+        why: Waiting,
+    },
     /// Make a plan: reserves the spare (R7).
     Begin(Box<Decision>),
     /// Make a plan for an instance whose takeover failed: fence the spare that was given up, go on with another (R4).
@@ -247,7 +253,10 @@ pub enum Step {
         decision: Box<Decision>,
     },
     /// A step is about to be carried out (R1). Its log index is the token of the effect.
-    Intend { plan: PlanId, action: Action },
+    Intend {
+        plan: PlanId,
+        action: Action,
+    },
     /// A volume is about to be kept for a backup (R1). Its log index is the token of the effect.
     Keep {
         /// Whose backup.
@@ -257,7 +266,6 @@ pub enum Step {
     },
     Resolve {
         token: LogIndex,
-        /// Its end.
         outcome: Outcome,
     },
     /// The proof is complete: the instance now belongs to the spare, under a new epoch.
@@ -267,7 +275,10 @@ pub enum Step {
         tried: Millis,
     },
     /// The service was seen on the spare.
-    Finish { plan: PlanId, seen: String },
+    Finish {
+        plan: PlanId,
+        seen: String,
+    },
     /// The plan needs a human, or does no longer (`None`).
     Stick {
         plan: PlanId,
@@ -275,21 +286,42 @@ pub enum Step {
         why: Option<String>,
     },
     /// The time is over for which an operator disarmed the cluster (`None`) or put a node into maintenance.
-    Lapse { node: Option<NodeId> },
+    Lapse {
+        node: Option<NodeId>,
+    },
     /// A quarantined node is on, and about to be switched off. Its log index is the token of the effect.
-    CutAgain { node: NodeId },
+    CutAgain {
+        node: NodeId,
+    },
     /// The cloud that owns a spare is about to keep it for us. Its log index is the token of the effect.
-    Claim { node: NodeId },
+    Claim {
+        node: NodeId,
+    },
     /// The cloud that owns a released node is about to clean it. Its log index is the token of the effect.
-    Clean { node: NodeId },
+    Clean {
+        node: NodeId,
+    },
     /// A released node has drained, and was cleaned if it is a cloud's: it is a spare again.
-    Cleaned { node: NodeId },
+    Cleaned {
+        node: NodeId,
+    },
     /// A drill goes on. Where that switches power, its log index is the token of the effect.
-    Drill { node: NodeId, step: DrillStep },
+    Drill {
+        node: NodeId,
+        step: DrillStep,
+    },
     /// The agent of a node found other hardware than is recorded.
-    Discover { node: NodeId, found: Box<Capabilities> },
+    Discover {
+        node: NodeId,
+        found: Box<Capabilities>,
+    },
     /// What the outlets of this fencing level, described as `device`, read while the node was heard.
-    Wired { node: NodeId, level: usize, device: Box<FenceDevice>, wiring: Wiring },
+    Wired {
+        node: NodeId,
+        level: usize,
+        device: Box<FenceDevice>,
+        wiring: Wiring,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -367,7 +399,6 @@ pub struct Event {
     pub at: Wall,
     /// Nodes, instances and failovers that it is about, as `node/n1`, `instance/web`, `failover/f12`.
     pub about: Vec<String>,
-    /// A sentence.
     pub text: String,
 }
 
@@ -383,11 +414,7 @@ pub enum Rejected {
     },
     /// The policy contradicts itself.
     #[error("policy {name}: {why}")]
-    BadPolicy {
-        name: PolicyId,
-        /// The contradiction.
-        why: BadPolicy,
-    },
+    BadPolicy { name: PolicyId, why: BadPolicy },
     /// Compare-and-set found another version.
     #[error(
         "policy {name} was changed since you read it: you checked for {expected}, it is at {found}; read it again"
@@ -425,22 +452,13 @@ pub enum Rejected {
     },
     /// The node is not where the decision believed it to be.
     #[error("{node} is {found}, not {wanted}")]
-    WrongState {
-        node: NodeId,
-        /// Its state.
-        found: String,
-        wanted: String,
-    },
+    WrongState { node: NodeId, found: String, wanted: String },
     /// The plan is not in the phase that the step belongs to.
     #[error("failover {plan} is {phase}: too late or too early for this")]
     WrongPhase { plan: PlanId, phase: Phase },
     /// The step is not one of this plan.
     #[error("`{action}` is not a step of failover {plan} in this phase")]
-    NotAStep {
-        plan: PlanId,
-        /// The step.
-        action: String,
-    },
+    NotAStep { plan: PlanId, action: String },
     /// Cancelled too late (R6).
     #[error("failover {plan} is past the point of no return: it began to cut the node off at {fence}")]
     PointOfNoReturn { plan: PlanId, fence: LogIndex },
@@ -455,11 +473,7 @@ pub enum Rejected {
     NothingLapsed,
     /// The same step is recorded and has not ended.
     #[error("`{action}` is already under way as {token}")]
-    AlreadyIntended {
-        /// The step.
-        action: String,
-        token: LogIndex,
-    },
+    AlreadyIntended { action: String, token: LogIndex },
     /// A value that can never be right.
     #[error("{what}: {why}")]
     BadValue {

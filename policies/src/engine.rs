@@ -130,7 +130,6 @@ pub enum Output {
     /// Watch this node, with these limits. Replaces earlier ones.
     Watch {
         node: NodeId,
-        /// Deadlines.
         limits: Limits,
         /// Time between two questions, if it has no agent.
         pause: Millis,
@@ -285,7 +284,7 @@ impl Engine {
                 }
             }
             Input::OutletsRead { ticket, outlets, took } => {
-                self.outlets_read(clocks, ticket, outlets.as_deref(), took)
+                self.outlets_read(clocks, ticket, outlets.as_deref(), took);
             }
             Input::Ended { token, outcome } => self.gate(now, token, outcome),
             Input::Answered { ticket, index } => {

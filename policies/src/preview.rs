@@ -33,7 +33,6 @@ pub struct Preview {
     pub version: LogIndex,
     /// True if there is no policy of this name yet.
     pub new: bool,
-    /// The keys.
     pub changes: Vec<PolicyChange>,
     /// Instances that it protects.
     pub instances: u64,

@@ -27,7 +27,6 @@ pub struct ClusterState {
     pub leadership: Option<Leadership>,
     /// May the cluster act by itself?
     pub armed: Armed,
-    /// Back ends.
     pub providers: BTreeMap<ProviderId, Provider>,
     pub nodes: BTreeMap<NodeId, NodeRecord>,
     pub instances: BTreeMap<InstanceId, InstanceRecord>,

@@ -50,7 +50,6 @@ pub enum Waiting {
     DomainsTooFew {
         /// Different domains among them.
         domains: u32,
-        /// Domains needed.
         needed: u32,
     },
     /// Suspected; its kernel is being asked.
@@ -171,11 +170,7 @@ pub enum Waiting {
         after: Millis,
     },
     /// The spare was started; its first heartbeat of the new epoch is awaited.
-    FirstHeartbeat {
-        /// The spare.
-        node: NodeId,
-        epoch: Epoch,
-    },
+    FirstHeartbeat { node: NodeId, epoch: Epoch },
     /// A failover is under way.
     PlanRunning { plan: PlanId },
     /// The node failed, but carries nothing that could be moved.

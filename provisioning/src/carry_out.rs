@@ -104,7 +104,7 @@ async fn see(
                 (Stage::There | Stage::NotYet | Stage::Idle | Stage::Failed, _) => last = Some(reading),
             },
             Err(ProviderError::Refused { why: why @ Refusal::HeldByOther(_), .. }) => {
-                last = Some(why.to_string())
+                last = Some(why.to_string());
             }
             // A reading that failed says nothing; the next one may succeed.
             Err(_) => {}

@@ -214,7 +214,6 @@ pub(crate) struct Append {
     pub(crate) committed: Option<LogId>,
 }
 
-/// Its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Appended {
@@ -231,7 +230,6 @@ pub(crate) struct Ballot {
     pub(crate) last: Option<LogId>,
 }
 
-/// Its answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Voted {
     pub(crate) vote: Vote,

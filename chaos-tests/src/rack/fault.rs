@@ -219,7 +219,6 @@ impl fmt::Display for Fault {
 pub enum DeviceMood {
     #[default]
     Ok,
-    /// Never.
     Hang,
     /// They acknowledge and change nothing.
     Lie,

@@ -535,7 +535,6 @@ impl From<ReserveSdr> for Message {
 }
 
 impl IpmiCommand for ReserveSdr {
-    /// The reservation.
     type Output = u16;
     type Error = NotEnoughData;
 

@@ -124,7 +124,6 @@ fn sha256_of(text: &str) -> Option<[u8; 32]> {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Verb {
-    /// An action.
     Post,
     /// A property.
     Patch,

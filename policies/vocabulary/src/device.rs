@@ -17,7 +17,6 @@ pub enum FenceDevice {
     Ipmi {
         /// `host:port`; the usual port is 623.
         address: String,
-        /// User name.
         user: String,
         password: Sealed,
         /// Cipher suite: 17 (default) or 3. Never changed silently.
@@ -34,7 +33,6 @@ pub enum FenceDevice {
     Redfish {
         /// `https://host`, or `http://host` in a network that nobody else reads.
         url: String,
-        /// User name.
         user: String,
         password: Sealed,
         /// Who signed its certificate, PEM.

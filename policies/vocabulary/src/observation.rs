@@ -219,19 +219,9 @@ impl fmt::Display for Sight {
 #[serde(rename_all = "snake_case")]
 pub enum SelfDoubt {
     /// Most of the nodes fell silent for this member at once: probably it is the member.
-    MostNodesSilent {
-        /// Silent nodes.
-        silent: u32,
-        /// Watched nodes.
-        watched: u32,
-    },
+    MostNodesSilent { silent: u32, watched: u32 },
     /// Most of the nodes were silent for this member a short while ago, and these are not back yet.
-    NotAllBack {
-        /// Silent nodes.
-        silent: u32,
-        /// Watched nodes.
-        watched: u32,
-    },
+    NotAllBack { silent: u32, watched: u32 },
 }
 
 impl fmt::Display for SelfDoubt {
@@ -253,7 +243,6 @@ impl fmt::Display for SelfDoubt {
 /// A moment of one process. It means something only to the process whose moment it is: the others give it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
-    /// The process.
     pub boot: BootId,
     /// Milliseconds on its own clock.
     pub moment: u64,

@@ -292,7 +292,7 @@ impl World {
             Output::CheckFence { node, .. } => self.after(30, Event::FenceChecked(id, node)),
             Output::ReadPower { node } => self.after(30, Event::PowerRead { to: id, node }),
             Output::ReadOutlets { node, level, ticket } => {
-                self.after(300, Event::OutletsRead { to: id, node, level, ticket })
+                self.after(300, Event::OutletsRead { to: id, node, level, ticket });
             }
             Output::Broadcast(report) => self.broadcast(id, report),
             Output::Watch { node, limits, pause: _ } => {

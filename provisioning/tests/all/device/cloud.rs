@@ -18,7 +18,6 @@ pub(crate) const ACTIVE: &str = "13131313-1313-4313-8313-131313131313";
 const SERVER: &str = "abababab-abab-4bab-8bab-abababababab";
 /// One that we have fenced.
 pub(crate) const FENCED: &str = "12121212-1212-4212-8212-121212121212";
-/// Another one.
 pub(crate) const OTHER: &str = "99999999-9999-4999-8999-999999999999";
 /// A volume in use, and one that nobody has.
 pub(crate) const HELD: &str = "22222222-2222-4222-8222-222222222222";

@@ -208,7 +208,7 @@ async fn answer(
     seen.lock().unwrap().changes += 1;
     match script {
         Script::Obey | Script::KeepSessions | Script::NoLink | Script::SecondName | Script::CannotProve => {
-            done(&seen, path, body)
+            done(&seen, path, body);
         }
         Script::SeenToken(newest) if token(&path, &body) < newest => {
             return (StatusCode::CONFLICT, Json(Conflict::TokenTooOld { newest })).into_response();
