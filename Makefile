@@ -40,7 +40,7 @@ build: ## Build everything that runs, optimised
 quick: ## Check what a change touches, in seconds: format, lints, quick tests (BASE=main: all that has come since main)
 	@.ci/quick
 
-test: tools fmt-check tidy clippy programs unit smoke real ## Format, lints, all tests; installs openipmi, ipmitool, Open vSwitch, tgt, QEMU and sushy-tools if they are missing
+test: tools fmt-check tidy clippy programs unit smoke real ## Format, lints, all tests; installs what they need (.ci/tools)
 
 test-chaos: build ## Break the real programs (root; otherwise SKIPPED): 20 scenarios; SOAK=1h: by chance, as long (SEED=n)
 	@.ci/chaos-tools
