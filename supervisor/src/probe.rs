@@ -111,7 +111,9 @@ impl Prober {
             for &way in &ways {
                 questions.push(async move {
                     sleep_until(start + interval * turn).await;
-                    self.ask_once(way, about, start + interval * count).await
+                    // A member that was stalled still waits for the reply: its own lateness is no silence.
+                    let deadline = (start + interval * count).max(Instant::now() + interval);
+                    self.ask_once(way, about, deadline).await
                 });
             }
         }
