@@ -30,8 +30,9 @@ impl Rig for Speaks {
         (driver(&bmc), move || bmc.state().controls.iter().map(act).collect::<Vec<Act>>())
     }
 
+    /// An unanswered command takes half of a row's time and costs the session; a log-in and two looks need the other half.
     fn extra_time(&self) -> Duration {
-        self.1.rakp1_time() + self.1.command_time() * 10
+        self.1.rakp1_time() + self.1.command_time() * 16
     }
 }
 
