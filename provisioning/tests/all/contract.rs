@@ -312,7 +312,8 @@ async fn a_device_that_hangs_from_the_beginning_was_asked_to_change_nothing() {
 #[tokio::test]
 async fn an_acknowledgement_is_no_proof() {
     let rows = begin(Script::Lie).await;
-    time_runs_out(|| rows.iter().all(|row| row.device.looks_since() > 1)).await;
+    // One look must have ended, and a look at a cloud is up to four requests.
+    time_runs_out(|| rows.iter().all(|row| row.device.looks_since() > 4)).await;
     for Row { action, outcome, .. } in rows {
         let outcome = outcome.await.unwrap();
         assert!(matches!(outcome, Outcome::Unknown(Doubt::NotSeen { .. })), "{action}: {outcome:?}");
