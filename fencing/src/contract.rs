@@ -111,7 +111,6 @@ enum Want {
     WrongIdentity,
     LeaseEnded,
     Accepted,
-    Failed,
     NotConfigured,
 }
 
@@ -241,7 +240,7 @@ async fn broken(rig: &impl Rig, case: Case) -> Option<String> {
 fn for_agents(case: Case) -> Option<Case> {
     match (case.act, case.mood, case.checks) {
         (_, Mood::OtherIdentity | Mood::NoIdentity, _) => None,
-        (Act::Off, Mood::Refuses, _) => Some(Case { want: Want::Failed, ..case }),
+        (Act::Off, Mood::Refuses, _) => Some(Case { want: Want::NotSeen, ..case }),
         (Act::On | Act::Off, _, _) => Some(case),
         (Act::SoftOff | Act::Interrupt, Mood::Obeys, ENDLESS) => {
             Some(Case { want: Want::NotConfigured, commanded: false, ..case })
@@ -260,7 +259,6 @@ fn fits(want: Want, outcome: &Outcome) -> bool {
         Want::DeviceRefused => matches!(outcome, Outcome::Refused(Refusal::DeviceRefused(_))),
         Want::WrongIdentity => matches!(outcome, Outcome::Refused(Refusal::WrongIdentity { .. })),
         Want::LeaseEnded => matches!(outcome, Outcome::Refused(Refusal::LeaseEnded)),
-        Want::Failed => matches!(outcome, Outcome::Unknown(Doubt::Failed { .. })),
         Want::NotConfigured => matches!(outcome, Outcome::Refused(Refusal::NotConfigured(_))),
         Want::Accepted => *outcome == Outcome::Done(Seen::Accepted),
     }

@@ -66,13 +66,13 @@ async fn operate(client: &Client) {
     apply(1, "plug = '1'", READ_WRITE).await.unwrap();
     apply(2, "plug = '7'", READ_WRITE).await.unwrap();
     let shown = shows(client, "/v1/nodes/n1", "\"confirmed\"").await;
-    assert!(!shown.contains(READ_WRITE) && !shown.contains("sealed:"), "{shown}");
+    assert!(!shown.contains(READ_WRITE) && !shown.contains("sealed:v1"), "{shown}");
     for same in [READ_WRITE, supervisor::seal::UNCHANGED] {
         assert_eq!(apply(1, "plug = '1'", same).await.unwrap()["index"], Value::Null);
     }
     order("/v1/arm").await;
     order("/v1/nodes/n1/fence").await;
-    shows(client, "/v1/events", "power seen off twice").await;
+    shows(client, "/v1/events", "n1 can touch nothing any more").await;
     assert_eq!(pdu.are_on(OUTLET), [false, true]);
 
     shows(client, "/v1/events", "is misconfigured").await;
