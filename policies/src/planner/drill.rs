@@ -96,7 +96,8 @@ impl Desk<'_> {
         } else if waited >= drill.start_max {
             let trouble = on.trouble().map(|why| format!(" ({why})")).unwrap_or_default();
             let max = drill.start_max;
-            Failed(format!("no heartbeat or probe reply {max} after power-on{trouble}; check what it boots"))
+            let hint = "check what it boots, and that it has a network while its switch ports are closed";
+            Failed(format!("no heartbeat or probe reply {max} after power-on{trouble}; {hint}"))
         } else {
             abort?
         };

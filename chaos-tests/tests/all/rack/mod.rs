@@ -2,7 +2,7 @@
 
 mod fence;
 mod machines;
-mod provider;
+pub(crate) mod provider;
 
 use chaos_tests::rack::world::Report;
 use chaos_tests::rack::{Binaries, Description, Rack, RackSpec};
