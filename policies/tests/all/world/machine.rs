@@ -164,7 +164,10 @@ impl Machine {
             Action::PowerOn { .. } if !self.power => return self.start(),
             Action::Interrupt { .. } => self.life = Life::Mute,
             // A deployment switches it off and on.
-            Action::SetBoot { provider, .. } if provider.as_str() == CLOUD => return self.start(),
+            Action::SetBoot { provider, .. } if provider.as_str() == CLOUD => {
+                self.lose_power();
+                return self.start();
+            }
             Action::SetBoot { .. } if self.waits_hot() => {
                 self.life = Life::Mute;
                 self.starts += 1;
