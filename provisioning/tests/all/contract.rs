@@ -78,10 +78,15 @@ struct Row {
     outcome: JoinHandle<Outcome>,
 }
 
-/// Begins each kind of change at each kind of device.
-async fn begin(script: Script) -> Vec<Row> {
+/// The cases in groups that run at the same time. All at once would use up [`PATIENCE`] on a loaded machine.
+fn batches() -> Vec<Vec<(Face, Action)>> {
+    cases().chunks(20).map(<[_]>::to_vec).collect()
+}
+
+/// Begins each of these changes.
+async fn begin(batch: &[(Face, Action)], script: Script) -> Vec<Row> {
     let mut rows = vec![];
-    for (face, action) in cases() {
+    for (face, action) in batch.iter().cloned() {
         let device = Arc::new(Device::start(face, script).await);
         let (at, wish) = (Arc::clone(&device), action.clone());
         let outcome = tokio::spawn(async move { run(&at, &wish, 7, &Always, PATIENCE).await });
@@ -248,12 +253,14 @@ async fn an_older_token_is_refused() {
 
 #[tokio::test]
 async fn a_device_that_hangs_after_the_request_leaves_doubt() {
-    let rows = begin(Script::HangOnChange).await;
-    time_runs_out(|| rows.iter().all(|row| row.device.changes() == 1)).await;
-    for Row { device, action, outcome } in rows {
-        let outcome = outcome.await.unwrap();
-        assert!(matches!(outcome, Outcome::Unknown(Doubt::NoAnswer { .. })), "{action}: {outcome:?}");
-        assert_eq!(device.changes(), 1, "{action}: it was asked");
+    for batch in batches() {
+        let rows = begin(&batch, Script::HangOnChange).await;
+        time_runs_out(|| rows.iter().all(|row| row.device.changes() == 1)).await;
+        for Row { device, action, outcome } in rows {
+            let outcome = outcome.await.unwrap();
+            assert!(matches!(outcome, Outcome::Unknown(Doubt::NoAnswer { .. })), "{action}: {outcome:?}");
+            assert_eq!(device.changes(), 1, "{action}: it was asked");
+        }
     }
 }
 
@@ -300,46 +307,54 @@ async fn a_fenced_node_that_its_cloud_has_noted_as_on_is_switched_off_before_it_
 
 #[tokio::test]
 async fn a_device_that_hangs_from_the_beginning_was_asked_to_change_nothing() {
-    let rows = begin(Script::HangOnLook).await;
-    time_runs_out(|| rows.iter().all(|row| row.device.looks() > 0)).await;
-    for Row { device, action, outcome } in rows {
-        let outcome = outcome.await.unwrap();
-        assert!(matches!(outcome, Outcome::Refused(Refusal::Unreachable(_))), "{action}: {outcome:?}");
-        assert_eq!(device.changes(), 0, "{action}");
+    for batch in batches() {
+        let rows = begin(&batch, Script::HangOnLook).await;
+        time_runs_out(|| rows.iter().all(|row| row.device.looks() > 0)).await;
+        for Row { device, action, outcome } in rows {
+            let outcome = outcome.await.unwrap();
+            assert!(matches!(outcome, Outcome::Refused(Refusal::Unreachable(_))), "{action}: {outcome:?}");
+            assert_eq!(device.changes(), 0, "{action}");
+        }
     }
 }
 
 #[tokio::test]
 async fn an_acknowledgement_is_no_proof() {
-    let rows = begin(Script::Lie).await;
-    // One look must have ended, and a look at a cloud is up to four requests.
-    time_runs_out(|| rows.iter().all(|row| row.device.looks_since() > 4)).await;
-    for Row { action, outcome, .. } in rows {
-        let outcome = outcome.await.unwrap();
-        assert!(matches!(outcome, Outcome::Unknown(Doubt::NotSeen { .. })), "{action}: {outcome:?}");
+    for batch in batches() {
+        let rows = begin(&batch, Script::Lie).await;
+        // One look must have ended, and a look at a cloud is up to four requests.
+        time_runs_out(|| rows.iter().all(|row| row.device.looks_since() > 4)).await;
+        for Row { action, outcome, .. } in rows {
+            let outcome = outcome.await.unwrap();
+            assert!(matches!(outcome, Outcome::Unknown(Doubt::NotSeen { .. })), "{action}: {outcome:?}");
+        }
     }
 }
 
 #[tokio::test]
 async fn a_change_that_takes_its_time_is_waited_for() {
-    for Row { device, action, outcome } in begin(Script::ObeyAfterLooks(5)).await {
-        let outcome = outcome.await.unwrap();
-        assert!(succeeded(&device, &action, &outcome), "{action}: {outcome:?}");
+    for batch in batches() {
+        for Row { device, action, outcome } in begin(&batch, Script::ObeyAfterLooks(5)).await {
+            let outcome = outcome.await.unwrap();
+            assert!(succeeded(&device, &action, &outcome), "{action}: {outcome:?}");
+        }
     }
 }
 
 #[tokio::test]
 async fn a_refusal_is_a_refusal_and_an_internal_error_is_doubt() {
-    for Row { action, outcome, .. } in begin(Script::Answer(403)).await {
-        let outcome = outcome.await.unwrap();
-        let is_no = |why: &Refusal| matches!(why, Refusal::DeviceRefused(_) | Refusal::NotAdmitted(_));
-        assert!(matches!(&outcome, Outcome::Refused(why) if is_no(why)), "{action}: {outcome:?}");
-    }
-    let rows = begin(Script::Answer(500)).await;
-    time_runs_out(|| rows.iter().all(|row| row.device.looks_since() > 1)).await;
-    for Row { action, outcome, .. } in rows {
-        let outcome = outcome.await.unwrap();
-        assert!(matches!(outcome, Outcome::Unknown(Doubt::NoAnswer { .. })), "{action}: {outcome:?}");
+    for batch in batches() {
+        for Row { action, outcome, .. } in begin(&batch, Script::Answer(403)).await {
+            let outcome = outcome.await.unwrap();
+            let is_no = |why: &Refusal| matches!(why, Refusal::DeviceRefused(_) | Refusal::NotAdmitted(_));
+            assert!(matches!(&outcome, Outcome::Refused(why) if is_no(why)), "{action}: {outcome:?}");
+        }
+        let rows = begin(&batch, Script::Answer(500)).await;
+        time_runs_out(|| rows.iter().all(|row| row.device.looks_since() > 1)).await;
+        for Row { action, outcome, .. } in rows {
+            let outcome = outcome.await.unwrap();
+            assert!(matches!(outcome, Outcome::Unknown(Doubt::NoAnswer { .. })), "{action}: {outcome:?}");
+        }
     }
 }
 
