@@ -10,7 +10,7 @@ DEMO_FLAGS = $(if $(filter 1,$(ONCE)),--once) $(if $(BMC),--bmc $(BMC))
 ALL = --locked --workspace --features chaos-tests/sim
 # What the demo starts.
 DEMO_BINS = demo rack ha-supervisord hactl ha-agent
-CHAOS = target/debug/chaos
+CHAOS = $(CARGO) chaos
 
 # How long `make fuzz` tries each target, and which one; empty: all.
 SECONDS ?= 60
@@ -71,7 +71,6 @@ test-released: programs ## Data, flags, routes and metrics of the last release s
 	@chaos-tests/released/check target/debug
 
 test-planted: ## Break a copy of the product in known ways, one at a time: the simulator must find each
-	@$(CARGO) build --quiet $(ALL) --bin chaos
 	$(CHAOS) planted
 
 tools:
@@ -97,7 +96,6 @@ real: ## Tests with real programs and devices: QEMU, ipmi_sim, tgt, Open vSwitch
 	@.ci/timed $@ $(CARGO) test $(ALL) --test all -- real::
 
 smoke: ## Play the whole product in simulated worlds (SEEDS=200, LIVENESS_SEEDS=50); `cargo chaos --help` for more
-	@$(CARGO) build --quiet $(ALL) --bin chaos
 	@.ci/timed $@ sh -ec '$(CHAOS) run --seeds 1..$(SEEDS); $(CHAOS) run --seeds 1..$(LIVENESS_SEEDS) --mode liveness'
 
 fix: ## Format, and take the expected outputs as they are now (read the diff)

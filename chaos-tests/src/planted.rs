@@ -282,9 +282,10 @@ fn compile(workspace: &Path, tree: &Path) -> Result<PathBuf, Broken> {
         "build",
         "--locked",
         "--quiet",
-        "--workspace",
+        "--package",
+        "chaos-tests",
         "--features",
-        "chaos-tests/sim",
+        "sim",
     ]);
     cargo.args(["--bin", "chaos", "--target-dir"]).arg(&target).arg("--profile").arg(profile);
     let output = cargo.output().map_err(doing("start cargo"))?;
