@@ -53,6 +53,13 @@ groups:
         annotations:
           summary: "{{ $labels.node }} can still be fenced, but a fence device has a fault: {{ $labels.fault }}."
           action: "`hactl node check {{ $labels.node }}` says how to fix it."
+      - alert: HaNodeUnjudged
+        expr: max by (node, reason) (ha_node_unjudged) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} is silent, and the members reach no verdict: {{ $labels.reason }}."
+          action: "`hactl explain {{ $labels.node }}` says why."
       - alert: HaSpareDrillFailed
         expr: max by (node) (ha_spare_drill_failed) > 0
         labels: {severity: warning}

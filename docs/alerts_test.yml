@@ -166,3 +166,15 @@ tests:
             exp_annotations:
               summary: Spare s1 failed its drill.
               action: "`hactl node show s1` says why. Repair it and drill it again, or cordon it."
+  - interval: 15s
+    input_series:
+      - {series: 'ha_node_unjudged{instance="m1",node="n1",reason="cannot_probe"}', values: '1+0x16'}
+      - {series: 'ha_node_unjudged{instance="m1",node="n2",reason="cannot_probe"}', values: '_x10 1+0x6'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: HaNodeUnjudged
+        exp_alerts:
+          - exp_labels: {severity: critical, node: n1, reason: cannot_probe}
+            exp_annotations:
+              summary: "n1 is silent, and the members reach no verdict: cannot_probe."
+              action: "`hactl explain n1` says why."

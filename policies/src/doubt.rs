@@ -5,15 +5,12 @@
 //! switch them off. Only silence of most nodes that carry instances lasts until they are heard or an operator acts.
 
 use crate::plan::Verdict;
-use vocabulary::{Millis, Mono, SelfDoubt};
+use crate::waiting::DOUBT_SETTLES;
+use vocabulary::{Mono, SelfDoubt};
 
 /// A member doubts itself when more than half of its nodes, and at least this many, are silent for it. Lower: two
 /// nodes that die together make a small cluster doubt itself. Higher: a member that lost its network reports deaths.
 const DOUBT_SILENT_MIN: u32 = 3;
-/// After most nodes were silent at once they come back one by one: a switch that restarts brings up its ports over
-/// seconds. For this long after the last moment of mass silence a member doubts itself about those that are missing.
-/// Lower: nodes that are about to return are fenced. Higher: one that really died in the event waits longer.
-pub(crate) const DOUBT_SETTLES: Millis = Millis(30_000);
 
 /// What a node that should be alive says about a member's hearing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

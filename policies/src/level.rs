@@ -51,9 +51,9 @@ impl Policy {
 impl Step {
     fn needs(&self) -> Level {
         match self {
-            Step::Resolve { outcome: Outcome::Done(Seen::Asked(_)), .. } => Level::PROOFS,
-            Step::Wired { .. } => Level::PROOFS,
-            Step::Drill { .. } => Level::PROOFS,
+            Step::Resolve { outcome: Outcome::Done(Seen::Asked(_)), .. }
+            | Step::Wired { .. }
+            | Step::Drill { .. } => Level::PROOFS,
             Step::Raise { .. }
             | Step::Judge { .. }
             | Step::Withhold { .. }

@@ -1,12 +1,16 @@
 //! Why nothing happens. The same sentence appears in the log, the metric, `hactl explain` and the scenario files.
 
-use crate::doubt::DOUBT_SETTLES;
 use crate::policy::After;
 use crate::window::{Hour, minute};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use vocabulary::words::*;
 use vocabulary::{CANNOT_TELL_MAX, Check, FenceFault, Finding, ProbeFault};
+
+/// After most nodes were silent at once they come back one by one: a switch that restarts brings up its ports over
+/// seconds. For this long after the last moment of mass silence a member doubts itself about those that are missing.
+/// Lower: nodes that are about to return are fenced. Higher: one that really died in the event waits longer.
+pub(crate) const DOUBT_SETTLES: Millis = Millis(30_000);
 
 /// What a reason is about.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -31,7 +31,8 @@ pub(crate) fn unfinished(path: &str, text: &str) -> Vec<String> {
         // Only the body of a process that other tests start is no test of its own; it is named `child`. And `make test-openstack`
         // runs what needs real services.
         let function = code[at..].split("fn ").nth(1).unwrap_or_default();
-        let needs_services = path.contains("/tests/") && path.ends_with("live.rs");
+        let needs_services =
+            path.contains("/tests/") && (path.ends_with("live.rs") || path.contains("/live/"));
         if !function.starts_with("child(") && !needs_services {
             findings.push(format!("{path}: `#[ignore]` hides a test"));
         }

@@ -4,12 +4,13 @@
 use super::patient::{Eye, Patient, Watcher};
 use super::track::{Moment, Track, What};
 use super::{Doings, Trial};
-use crate::doubt::{DOUBT_SETTLES, MassSilence, Witness};
+use crate::doubt::{MassSilence, Witness};
 use crate::flight::{Duty, Standing};
 use crate::judge::judge;
 use crate::plan::Verdict;
 use crate::policy::{Detection, Policy};
 use crate::sights::Local;
+use crate::waiting::DOUBT_SETTLES;
 use crate::watch::Change;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};

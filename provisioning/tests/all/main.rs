@@ -15,6 +15,8 @@ mod contract;
 mod device;
 mod inventory;
 mod live;
+// Not below `live::`: recording it takes another Ironic than the one that `make test-openstack` starts.
+#[path = "live/older_ironic.rs"]
 mod older_ironic;
 mod real {
     mod ifmib;
