@@ -357,7 +357,10 @@ impl Testbed {
         if let Some(claim) = &read.instance_uuid {
             self.unclaim(claim).await?;
         }
-        for vif in baremetal.vifs(uuid, soon()).await.map_err(doing())? {
+        // From its NICs: listing the VIFs of all nodes at once is too much for the conductor on a loaded machine.
+        for nic in baremetal.ports(Some(uuid), soon()).await.map_err(doing())? {
+            let Some(vif) = nic.vif() else { continue };
+            let vif = vif.parse().map_err(|error: BadId| unexpected(error.to_string()))?;
             baremetal.detach_vif(uuid, &vif, &ByHand, soon()).await.map_err(doing())?;
         }
         // Ironic only says what it has noted: the BMC is asked.
