@@ -284,6 +284,7 @@ fn compile(workspace: &Path, tree: &Path) -> Result<PathBuf, Broken> {
         "--quiet",
         "--package",
         "chaos-tests",
+        "--no-default-features",
         "--features",
         "sim",
     ]);
