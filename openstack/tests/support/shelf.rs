@@ -22,7 +22,10 @@ pub(crate) fn recorded(transcript: &str, list: &str) -> Value {
 }
 
 pub(crate) fn exchanges(transcript: &str) -> Vec<Value> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../openstack/testdata/{transcript}.json"));
+    // Packages at several depths share this file.
+    let mut above = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    let workspace = above.find(|folder| folder.join("Cargo.lock").exists()).unwrap();
+    let path = workspace.join(format!("openstack/testdata/{transcript}.json"));
     let transcript: Value = serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap();
     transcript["exchanges"].as_array().unwrap().clone()
 }
