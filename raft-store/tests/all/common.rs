@@ -157,13 +157,18 @@ pub(crate) struct Cluster {
     pub(crate) authority: Authority,
     pub(crate) home: TempDir,
     pub(crate) nodes: Vec<Node>,
+    timing: Timing,
 }
 
 impl Cluster {
     /// A cluster with `voters` voters, one of which leads.
     pub(crate) async fn new(voters: u64) -> Cluster {
+        Cluster::with_timing(voters, TIMING).await
+    }
+
+    pub(crate) async fn with_timing(voters: u64, timing: Timing) -> Cluster {
         let home = tempfile::tempdir().unwrap();
-        let mut cluster = Cluster { authority: Authority::new(), home, nodes: Vec::new() };
+        let mut cluster = Cluster { authority: Authority::new(), home, nodes: Vec::new(), timing };
         cluster.spawn(1).await;
         let first = &cluster.nodes[0];
         first.store.bootstrap(&first.member()).await.unwrap();
@@ -179,6 +184,7 @@ impl Cluster {
     pub(crate) async fn spawn(&mut self, id: u64) {
         let (id, dir) = (MemberId(id), self.home.path().join(format!("m{id}")));
         let mut config = config(&dir, id, self.authority.tls(&format!("member-{}", id.0)));
+        config.timing = self.timing;
         let (store, events) = Store::open(config.clone()).await.unwrap();
         config.listen = store.local_address();
         self.nodes.push(Node { id, dir, config, store, events });
