@@ -168,6 +168,11 @@ impl Rig for Owned {
         (driver, move || bmc.lock().unwrap().commands.clone())
     }
 
+    /// All rows share one thread, and each makes several HTTP calls in an unoptimised build.
+    fn extra_time(&self) -> Duration {
+        Duration::from_secs(3)
+    }
+
     fn has_owner(&self) -> bool {
         true
     }

@@ -29,16 +29,16 @@ impl Rig for Firmware {
         (driver, move || bmc.lock().unwrap().commands.clone())
     }
 
-    /// Hundreds of rows share one thread.
+    /// Dozens of rows share one thread.
     fn extra_time(&self) -> Duration {
-        Duration::from_secs(1) + self.delay() * 10
+        Duration::from_secs(3) + self.delay() * 10
     }
 }
 
 #[tokio::test]
 async fn the_driver_keeps_the_contract_with_every_firmware() {
-    // Three sockets a row: more at once would pass the usual limit of 1024 open files.
-    for some in Firmware::ALL.chunks(4) {
+    // Three sockets a row: all at once would pass the usual limit of 1024 open files.
+    for some in Firmware::ALL.chunks(2) {
         join_all(some.iter().map(|firmware| async move {
             contract::check(firmware).await.unwrap_or_else(|broken| panic!("{firmware:?}: {broken}"));
         }))
