@@ -93,7 +93,7 @@ unit:
 	@.ci/timed $@ $(CARGO) test $(ALL) --tests -- --skip real::
 
 real: ## Tests with real programs and devices: QEMU, ipmi_sim, tgt, Open vSwitch, our own daemons
-	@.ci/timed $@ $(CARGO) test $(ALL) --test all -- real::
+	@.ci/timed $@ $(CARGO) test $(ALL) --tests -- real::
 
 smoke: ## Play the whole product in simulated worlds (SEEDS=200, LIVENESS_SEEDS=50); `cargo chaos --help` for more
 	@.ci/timed $@ sh -ec '$(CHAOS) run --seeds 1..$(SEEDS); $(CHAOS) run --seeds 1..$(LIVENESS_SEEDS) --mode liveness'
