@@ -7,7 +7,7 @@ FAILOVERS ?= 30
 DEMO_FLAGS = $(if $(filter 1,$(ONCE)),--once) $(if $(BMC),--bmc $(BMC))
 
 # One selection for all that is built to be tried, so that nothing is built twice: cargo chooses the features of dependencies by it.
-ALL = --locked --workspace --features chaos-tests/sim
+ALL = --locked --workspace --features simulator/sim
 # What the demo starts.
 DEMO_BINS = demo rack ha-supervisord hactl ha-agent
 CHAOS = $(CARGO) chaos

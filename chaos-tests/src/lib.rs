@@ -6,28 +6,12 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
-#[cfg(feature = "sim")]
-mod cargo;
-pub mod checkers;
-#[cfg(feature = "testbeds")]
 mod clock;
-#[cfg(feature = "testbeds")]
 pub mod cloud;
-#[cfg(feature = "testbeds")]
 pub mod command;
-#[cfg(feature = "testbeds")]
 pub mod demo;
-#[cfg(feature = "testbeds")]
 pub mod field;
-#[cfg(feature = "testbeds")]
 pub mod fuzzing;
-#[cfg(feature = "testbeds")]
 pub mod lab;
-#[cfg(feature = "testbeds")]
 pub mod netns;
-#[cfg(feature = "sim")]
-pub mod planted;
-#[cfg(feature = "testbeds")]
 pub mod rack;
-#[cfg(feature = "sim")]
-pub mod sim;

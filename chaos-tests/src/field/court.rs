@@ -3,7 +3,7 @@
 //! Why it exists: one statement of each property, wherever it is tried.
 //! What it never does: leave a checker out without saying why; a test compares both lists with all there are.
 
-use crate::checkers::{Court, Fact, all};
+use checkers::{Court, Fact, all};
 
 /// Those that judge real runs.
 const USED: [&str; 14] = [

@@ -12,7 +12,7 @@
 //!                 │                                                     ├─ net, control, clock
 //!                 │                                                     └─ faultfs ─ platter (pure)
 //!                 └─ gather ─┬─ facts (plain data) ─┬─ checks (pure)
-//!                            └─ logs                └─ trail ─ court ─ crate::checkers (pure)
+//!                            └─ logs                └─ trail ─ court ─ checkers (pure)
 //! ```
 
 #[cfg(test)]

@@ -10,8 +10,8 @@
 //! it. The log's own order, and the rack's, are kept; and what bears a token comes after the entry that is its token.
 
 use super::facts::Facts;
-use crate::checkers::{Answer, Deed, Fact, Request};
 use crate::rack::Change;
+use checkers::{Answer, Deed, Fact, Request};
 use policies::{Command, LogIndex, MemberId, NodeId, Proposal, Step, VolumeId, Wall};
 use provisioning::rack::{PortChange, PortSetting, VolumeChange};
 use std::collections::{BTreeMap, BTreeSet};

@@ -17,6 +17,3 @@ mod field;
 mod fuzzing;
 mod rack;
 mod real;
-#[cfg(feature = "sim")]
-mod simulation;
-mod small_worlds;

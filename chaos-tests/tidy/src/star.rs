@@ -4,7 +4,7 @@ use crate::manifest::{self, Value};
 use std::collections::BTreeSet;
 
 /// Which of our crates each of them may use, in its library and in its tests.
-const STAR: [(&str, &[&str]); 13] = [
+const STAR: [(&str, &[&str]); 16] = [
     ("tidy", &[]),
     ("vocabulary", &[]),
     ("policies", &["vocabulary"]),
@@ -42,8 +42,15 @@ const STAR: [(&str, &[&str]); 13] = [
             "provisioning",
             "ha-agent",
             "supervisor",
+            "checkers",
         ],
     ),
+    ("checkers", &["policies", "provisioning"]),
+    (
+        "simulator",
+        &["checkers", "policies", "raft-store", "fencing", "provisioning", "ha-agent", "supervisor"],
+    ),
+    ("small-worlds", &["policies"]),
     ("chaos-tests-fuzz", &["vocabulary", "chaos-tests"]),
 ];
 

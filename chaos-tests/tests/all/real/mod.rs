@@ -34,7 +34,7 @@ fn program(name: &str) -> PathBuf {
             Some(folder) if folder != "debug" => format!(" --profile {}", folder.display()),
             _ => String::new(),
         };
-        panic!("{why}; build it: cargo build --bins --features chaos-tests/sim{profile}");
+        panic!("{why}; build it: cargo build --bins --features simulator/sim{profile}");
     }
     program
 }

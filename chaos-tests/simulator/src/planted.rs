@@ -282,11 +282,9 @@ fn compile(workspace: &Path, tree: &Path) -> Result<PathBuf, Broken> {
         "build",
         "--locked",
         "--quiet",
-        "--package",
-        "chaos-tests",
-        "--no-default-features",
+        "--workspace",
         "--features",
-        "sim",
+        "simulator/sim",
     ]);
     cargo.args(["--bin", "chaos", "--target-dir"]).arg(&target).arg("--profile").arg(profile);
     let output = cargo.output().map_err(doing("start cargo"))?;
@@ -451,7 +449,7 @@ mod tests {
     /// Building the copy takes minutes; that an edit has lost its place is said at once.
     #[test]
     fn every_edit_finds_its_place() {
-        let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        let workspace = crate::workspace();
         let bugs = bugs(workspace, &[]).unwrap();
         let edited = edit(workspace, &bugs).unwrap();
         assert!(bugs.iter().all(|bug| edited.values().any(|text| text.contains(&bug.name))));

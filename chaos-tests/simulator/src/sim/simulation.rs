@@ -12,7 +12,7 @@ use super::scene::{Inventory, Setup, inventory};
 use super::script::{BEGIN, END, Mode, Script, node_names};
 use super::trace::Trace;
 use super::world::{Death, Inner, World};
-use crate::checkers::{Court, Fact, Violation, all};
+use checkers::{Court, Fact, Violation, all};
 use policies::{
     ClusterState, Command, Epoch, InstanceId, InstanceRecord, MemberId, Network, NodeId, NodeState,
 };

@@ -9,7 +9,7 @@ use super::array::{Manner, No};
 use super::fault::Moment;
 use super::machine::Mood;
 use super::world::{Inner, World};
-use crate::checkers::{Deed, Fact};
+use checkers::{Deed, Fact};
 use fencing::{Act, DriverError, Look, PowerDriver, Weight};
 use policies::{
     Check, ClusterState, Finding, Identity, LogIndex, MemberId, Millis, Node, NodeId, Permit, Power, Probe,

@@ -8,7 +8,7 @@ use super::fault::{Fault, Order};
 use super::machine::{Life, Mood};
 use super::member::Call;
 use super::world::{Death, ECHO, Inner};
-use crate::checkers::{Fact, Request};
+use checkers::{Fact, Request};
 use policies::{
     After, Command, MemberId, Millis, NodeId, NodeState, Phase, PlanId, Policy, PolicyId, Proposal, Wall,
 };

@@ -26,7 +26,7 @@ const fn world(name: &'static str, spares: usize, budget: Budget) -> Rules {
 }
 
 /// Worlds in which no law may break.
-pub(crate) fn safe() -> Vec<Rules> {
+pub fn safe() -> Vec<Rules> {
     vec![
         world(
             "a lie, a self-boot, a late copy, a timeout",
@@ -125,7 +125,7 @@ pub(crate) fn safe() -> Vec<Rules> {
 }
 
 /// Worlds of naive designs, and the law that each must be seen to break.
-pub(crate) fn naive() -> Vec<(Rules, Law)> {
+pub fn naive() -> Vec<(Rules, Law)> {
     let takes = |shortcut, rules: Rules| Rules { shortcut: Some(shortcut), ..rules };
     vec![
         (

@@ -5,7 +5,7 @@
 
 use super::dice::Dice;
 use super::world::Inner;
-use crate::checkers::{Deed, Fact};
+use checkers::{Deed, Fact};
 use ha_agent::key::Key;
 use ha_agent::wire::{Beat, NodeTag, encode};
 use policies::{BootId, BootRole, Epoch, Heartbeat, LastGasp, MemberId, Millis, NodeId};

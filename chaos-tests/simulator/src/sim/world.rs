@@ -9,7 +9,7 @@ use super::fault::{Blow, Moment};
 use super::machine::Machine;
 use super::net::Net;
 use super::trace::Trace;
-use crate::checkers::{Court, Fact};
+use checkers::{Court, Fact};
 use policies::{MemberId, NodeId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -3,7 +3,7 @@
 //! Why it exists: the same seed must give the same history, and a failing one must be readable.
 //! What it never does: keep lines that nobody asked for.
 
-use crate::checkers::Fact;
+use checkers::Fact;
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
 

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 const STEPS_MAX: usize = 400_000;
 
 /// A world to explore, and the transitions that were found.
-pub(crate) struct Exploration {
+struct Exploration {
     rules: Rules,
     /// The only law to ask, for a world that is expected to break it.
     only: Option<Law>,
@@ -33,17 +33,17 @@ struct Step {
 
 /// What was found.
 #[derive(Debug)]
-pub(crate) struct Findings {
-    pub(crate) states: usize,
-    pub(crate) transitions: usize,
-    pub(crate) took: Duration,
-    pub(crate) exhausted: bool,
+pub struct Findings {
+    pub states: usize,
+    pub transitions: usize,
+    pub took: Duration,
+    pub exhausted: bool,
     /// Broken laws, each with the shortest known way there.
-    pub(crate) broken: Vec<(&'static str, Vec<String>)>,
+    pub broken: Vec<(&'static str, Vec<String>)>,
     /// True if a state was found in which the instance runs on its new node.
-    pub(crate) served: bool,
+    pub served: bool,
     /// States from which no state of rest can be reached. Only meaningful if exhausted.
-    pub(crate) trapped: Vec<u64>,
+    pub trapped: Vec<u64>,
 }
 
 const SERVED: &str = "served";
@@ -95,7 +95,7 @@ impl Model for Exploration {
 }
 
 /// Explores everything, or until a law is broken; of `only` one law, if it is given.
-pub(crate) fn explore(rules: &Rules, only: Option<Law>) -> Findings {
+pub fn explore(rules: &Rules, only: Option<Law>) -> Findings {
     let began = Instant::now();
     let exploration = Exploration { rules: *rules, only, steps: Mutex::default() };
     // One thread goes strictly by depth, so that the way to a broken law is the shortest.

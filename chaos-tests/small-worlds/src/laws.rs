@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 /// A sentence that must always be true.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Law {
+pub enum Law {
     /// Never two powered nodes with access to one volume.
     OneOwner,
     /// Never two powered nodes with a port open into one network.
@@ -28,7 +28,7 @@ impl Law {
     pub(crate) const ALL: [Law; 6] =
         [Law::OneOwner, Law::OneAddress, Law::ProofFirst, Law::OneInstance, Law::OwnerSpared, Law::OnePlan];
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Law::OneOwner => "one owner",
             Law::OneAddress => "one address",

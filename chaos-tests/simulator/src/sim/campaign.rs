@@ -6,7 +6,7 @@
 
 use super::script::{Mode, Script};
 use super::simulation::{Report, play};
-use crate::checkers::Violation;
+use checkers::Violation;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;

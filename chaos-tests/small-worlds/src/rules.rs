@@ -56,8 +56,8 @@ pub(crate) enum Shortcut {
 
 /// A small world.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rules {
-    pub(crate) name: &'static str,
+pub struct Rules {
+    pub name: &'static str,
     /// Instances, each on a node of its own.
     pub(crate) instances: usize,
     /// Nodes without an instance.

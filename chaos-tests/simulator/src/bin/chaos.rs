@@ -6,13 +6,13 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command line talks to people")]
 
 use anyhow::{Context, Result, bail, ensure};
-use chaos_tests::checkers::INTERESTING;
-use chaos_tests::planted;
-use chaos_tests::sim::campaign::{Run, Verdict, play_all, shrink};
-use chaos_tests::sim::script::{Mode, Script};
-use chaos_tests::sim::story;
+use checkers::INTERESTING;
 use clap::{Args, Parser, Subcommand};
 use policies::Millis;
+use simulator::planted;
+use simulator::sim::campaign::{Run, Verdict, play_all, shrink};
+use simulator::sim::script::{Mode, Script};
+use simulator::sim::story;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -163,7 +163,7 @@ fn processors() -> usize {
 
 /// Where seeds that ever failed are kept.
 fn kept() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("seeds/failed.txt")
+    simulator::workspace().join("chaos-tests/seeds/failed.txt")
 }
 
 /// `MODE SEED  # what it was`, a line each.
@@ -303,8 +303,7 @@ fn replay(run: &Run, trace: bool) -> Result<ExitCode> {
 
 fn hunt(names: &[String], jobs: usize) -> Result<ExitCode> {
     let began = Instant::now();
-    let workspace = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
-    let workspace = workspace.parent().context("find the workspace")?;
+    let workspace = simulator::workspace();
     // All are built, whichever are played: another choice needs no other build.
     let all = planted::bugs(workspace, &[])?;
     let bugs = planted::bugs(workspace, names)?;

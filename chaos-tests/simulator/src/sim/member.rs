@@ -11,7 +11,7 @@ use super::net::SimWire;
 use super::outside::SimOutside;
 use super::scene::Setup;
 use super::world::{Death, World};
-use crate::checkers::{Answer, Fact};
+use checkers::{Answer, Fact};
 use policies::{MemberId, Proposal, View};
 use raft_store::ground::Ground;
 use raft_store::{Member, ProposeError, Settings, Store, StoreEvent, Tape};

@@ -5,10 +5,6 @@
 //!
 //! To add a property: a file with a type that implements [`Checker`], a line in [`all`], and a planted bug in
 //! `chaos-tests/planted/` that it finds.
-#![allow(
-    clippy::wildcard_enum_match_arm,
-    reason = "a checker names the few facts that its property is about; a new kind of fact concerns no other"
-)]
 
 mod acknowledged;
 mod attach;

@@ -5,7 +5,7 @@
 
 use super::scene::IMAGE;
 use super::world::Inner;
-use crate::checkers::{Deed, Fact};
+use checkers::{Deed, Fact};
 use policies::{Check, Epoch, Finding, InstanceId, LogIndex, NodeId, SnapshotName, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 

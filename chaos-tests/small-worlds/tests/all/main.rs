@@ -1,30 +1,7 @@
-//! Small worlds: every order of events that two real engines can meet, explored to the end.
-//!
-//! Why it exists: scenarios show what happens in one order, the simulator in many; here it is all of them, for worlds
-//! small enough. The engines are the production ones (`policies::Engine` with its log, planner, drains, proposals);
-//! only log, lease, devices and time are the world's. What it never does: model the core a second time.
-//!
-//! Each shortcut that a simpler design would take must break a law, or these worlds would be too small to mean anything.
-//! `cargo test -p chaos-tests small_worlds:: -- --nocapture` prints what was found.
-//!
-//! What is left out, to keep the worlds small. Failovers begin with an operator's order: judging is the scenarios' work.
-//! The log is faster than any device, and an election may come between any two entries. Two equal commands on their way
-//! are one, which may arrive twice at a price. A command that was sent is gone after `effect_max`, and a deposed
-//! leader's lease is over before its successor is elected: this is what R5 assumes, and where a shortcut drops it.
+//! Explores every small world.
+#![allow(clippy::print_stdout, reason = "prints what it found")]
 
-mod cluster;
-mod explore;
-mod ground;
-mod laws;
-mod member;
-mod moves;
-mod naive;
-mod rules;
-mod world;
-mod worlds;
-
-use explore::{Findings, explore};
-use rules::Rules;
+use small_worlds::{Findings, Rules, explore, worlds};
 
 #[test]
 fn safe_worlds_are_exhausted_and_keep_every_law() {

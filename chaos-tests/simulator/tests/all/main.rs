@@ -2,6 +2,8 @@
 //!
 //! Why it exists: a failing seed that cannot be played again is an anecdote.
 //! What it never does: look for bugs; `make smoke` plays the seeds that do.
+#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
+
 use std::process::Command;
 
 /// Plays a seed in a process of its own: the digest of all that happened, and how much that was.

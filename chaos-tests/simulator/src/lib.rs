@@ -1,0 +1,15 @@
+//! The whole product in simulated worlds, and bugs planted to see that they are found there.
+//!
+//! A crate of its own because it is built optimised, and the testbeds of `chaos-tests` are not.
+
+#![cfg(feature = "sim")]
+#![deny(clippy::wildcard_enum_match_arm)]
+
+mod cargo;
+pub mod planted;
+pub mod sim;
+
+/// The checkout that this was built from.
+pub fn workspace() -> &'static std::path::Path {
+    env!("CARGO_MANIFEST_DIR").trim_end_matches("/chaos-tests/simulator").as_ref()
+}

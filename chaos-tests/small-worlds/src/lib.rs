@@ -1,0 +1,34 @@
+//! Small worlds: every order of events that two real engines can meet, explored to the end.
+//!
+//! Why it exists: scenarios show what happens in one order, the simulator in many; here it is all of them, for worlds
+//! small enough. The engines are the production ones (`policies::Engine` with its log, planner, drains, proposals);
+//! only log, lease, devices and time are the world's. What it never does: model the core a second time.
+//!
+//! Each shortcut that a simpler design would take must break a law, or these worlds would be too small to mean anything.
+//! `cargo test -p small-worlds -- --nocapture` prints what was found.
+//!
+//! What is left out, to keep the worlds small. Failovers begin with an operator's order: judging is the scenarios' work.
+//! The log is faster than any device, and an election may come between any two entries. Two equal commands on their way
+//! are one, which may arrive twice at a price. A command that was sent is gone after `effect_max`, and a deposed
+//! leader's lease is over before its successor is elected: this is what R5 assumes, and where a shortcut drops it.
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    clippy::cast_possible_truncation,
+    reason = "a test fails by panicking"
+)]
+
+mod cluster;
+mod explore;
+mod ground;
+mod laws;
+mod member;
+mod moves;
+mod naive;
+mod rules;
+mod world;
+pub mod worlds;
+
+pub use explore::{Findings, explore};
+pub use laws::Law;
+pub use rules::Rules;
