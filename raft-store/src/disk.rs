@@ -88,15 +88,9 @@ enum Write {
     Snapshot { last: Option<LogId>, head: Vec<u8>, data: Vec<u8> },
 }
 
-impl Write {
-    /// How far the log is committed is only a hint, so it rides along with the next durable write.
-    fn must_be_durable(&self) -> bool {
-        match self {
-            Write::Meta { key, .. } => *key != COMMITTED,
-            Write::Append(_) | Write::Truncate { .. } | Write::Purge { .. } | Write::Snapshot { .. } => true,
-        }
-    }
-}
+/// The record of how far the log is committed, until it is written. It is only a hint, so nobody waits for it: it goes to disk
+/// with the next write, or when the store is closed.
+type Hint = Arc<Mutex<Option<Vec<u8>>>>;
 
 struct Queued {
     write: Write,
@@ -109,6 +103,7 @@ pub(crate) struct Disk {
     /// `None` once closed.
     db: Arc<RwLock<Option<Database>>>,
     queue: Mutex<Option<mpsc::UnboundedSender<Queued>>>,
+    committed: Hint,
     pub(crate) workers: Workers,
     writer: Mutex<Option<std::thread::JoinHandle<()>>>,
 }
@@ -140,7 +135,7 @@ impl Disk {
 
     pub(crate) fn fill(db: &Database, identity: &Identity) -> Result<(), DiskError> {
         let record = encode("the identity", identity)?;
-        let transaction = begin(db, Durability::Immediate)?;
+        let transaction = begin(db)?;
         transaction.open_table(LOG).map_err(engine("create the log table"))?;
         transaction.open_table(SNAPSHOT).map_err(engine("create the snapshot table"))?;
         write(&transaction, Write::Meta { key: IDENTITY, record })?;
@@ -167,7 +162,8 @@ impl Disk {
     fn start(db: Database, workers: Workers) -> Result<(Disk, Identity), DiskError> {
         let db = Arc::new(RwLock::new(Some(db)));
         let (queue, waiting) = mpsc::unbounded_channel();
-        let writer = Writer { db: Arc::clone(&db), waiting, failed: None };
+        let committed = Hint::default();
+        let writer = Writer { db: Arc::clone(&db), waiting, committed: Arc::clone(&committed), failed: None };
         let thread = match &workers {
             Workers::Threads => {
                 let named = std::thread::Builder::new().name("raft-store".to_owned());
@@ -180,7 +176,8 @@ impl Disk {
                 None
             }
         };
-        let disk = Disk { db, queue: Mutex::new(Some(queue)), workers, writer: Mutex::new(thread) };
+        let disk =
+            Disk { db, queue: Mutex::new(Some(queue)), committed, workers, writer: Mutex::new(thread) };
         let identity = disk
             .meta::<Identity>(IDENTITY)?
             .ok_or_else(|| DiskError::Inconsistent("it does not say whose store it is".to_owned()))?;
@@ -226,9 +223,10 @@ impl Disk {
         self.write(Write::Meta { key: VOTE, record: encode("the vote", &vote)? }).await
     }
 
-    pub(crate) async fn save_committed(&self, committed: Option<LogId>) -> Result<(), DiskError> {
-        self.write(Write::Meta { key: COMMITTED, record: encode("the committed position", &committed)? })
-            .await
+    pub(crate) fn save_committed(&self, committed: Option<LogId>) -> Result<(), DiskError> {
+        let record = encode("the committed position", &committed)?;
+        *self.committed.lock().unwrap_or_else(PoisonError::into_inner) = Some(record);
+        Ok(())
     }
 
     /// Replaces the snapshot, unless the one that is there is newer: a snapshot that was being built while the leader's was
@@ -298,7 +296,11 @@ impl Disk {
     /// How far the log was known to be committed. It is a hint that may be older than the truth, or newer than a log
     /// that was truncated by hand; openraft takes the smaller of it and what it finds.
     pub(crate) fn committed(&self) -> Result<Option<LogId>, DiskError> {
-        Ok(self.meta::<Option<LogId>>(COMMITTED)?.flatten())
+        let unwritten = self.committed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        match unwritten {
+            Some(record) => decode(&record, || "the committed position".to_owned()),
+            None => Ok(self.meta::<Option<LogId>>(COMMITTED)?.flatten()),
+        }
     }
 
     /// The entries of `range`, at most `bytes_max` bytes of them but at least one if there is any.
@@ -394,9 +396,9 @@ fn log_entry(key: [u8; 8], value: &[u8]) -> Result<LogEntry, DiskError> {
     Ok(entry)
 }
 
-fn begin(db: &Database, durability: Durability) -> Result<WriteTransaction, DiskError> {
+fn begin(db: &Database) -> Result<WriteTransaction, DiskError> {
     let mut transaction = db.begin_write().map_err(engine("begin to write"))?;
-    transaction.set_durability(durability).map_err(engine("begin to write durably"))?;
+    transaction.set_durability(Durability::Immediate).map_err(engine("begin to write durably"))?;
     Ok(transaction)
 }
 
@@ -442,9 +444,7 @@ fn write(transaction: &WriteTransaction, write: Write) -> Result<(), DiskError> 
 fn commit(db: &RwLock<Option<Database>>, writes: Vec<Write>) -> Result<(), DiskError> {
     let db = db.read().unwrap_or_else(PoisonError::into_inner);
     let db = db.as_ref().ok_or(DiskError::Closed)?;
-    let durable = writes.iter().any(Write::must_be_durable);
-    let durability = if durable { Durability::Immediate } else { Durability::None };
-    let transaction = begin(db, durability)?;
+    let transaction = begin(db)?;
     for one in writes {
         write(&transaction, one)?;
     }
@@ -455,6 +455,7 @@ fn commit(db: &RwLock<Option<Database>>, writes: Vec<Write>) -> Result<(), DiskE
 struct Writer {
     db: Arc<RwLock<Option<Database>>>,
     waiting: mpsc::UnboundedReceiver<Queued>,
+    committed: Hint,
     failed: Option<DiskError>,
 }
 
@@ -463,6 +464,16 @@ impl Writer {
         while let Some(first) = self.waiting.blocking_recv() {
             self.write(first);
         }
+        if let (Some(hint), None) = (self.hint(), &self.failed)
+            && let Err(error) = commit(&self.db, vec![hint])
+        {
+            tracing::warn!(error = &error as &dyn std::error::Error, "write the committed position");
+        }
+    }
+
+    fn hint(&self) -> Option<Write> {
+        let record = self.committed.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+        Some(Write::Meta { key: COMMITTED, record })
     }
 
     async fn run_at_the_pace_of(mut self, medium: Arc<dyn Medium>) {
@@ -474,11 +485,13 @@ impl Writer {
 
     /// One transaction for `first` and everything else that waits by now; then the answers.
     fn write(&mut self, first: Queued) {
+        // Taken first, so that it never overtakes a write that was queued before it.
+        let hint = self.hint();
         let waiting = std::iter::from_fn(|| self.waiting.try_recv().ok());
         let queued = std::iter::once(first).chain(waiting.take(BATCH_MAX - 1));
         let (writes, done): (Vec<_>, Vec<_>) = queued.map(|one| (one.write, one.done)).unzip();
         let result = match &self.failed {
-            None => commit(&self.db, writes),
+            None => commit(&self.db, writes.into_iter().chain(hint).collect()),
             Some(error) => Err(DiskError::Stopped(error.to_string())),
         };
         if let (Err(error), None) = (&result, &self.failed) {

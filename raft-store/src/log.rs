@@ -93,7 +93,7 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), StorageError<u64>> {
-        self.disk.save_committed(committed.map(Into::into)).await.map_err(wrap(IoError::write))
+        self.disk.save_committed(committed.map(Into::into)).map_err(wrap(IoError::write))
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, StorageError<u64>> {

@@ -68,7 +68,7 @@ async fn everything_is_there_after_reopening() {
     home.disk.save_snapshot(&head, data.clone()).await.unwrap();
     home.disk.purge(id(1, 1)).await.unwrap();
     home.disk.truncate(5).await.unwrap();
-    home.disk.save_committed(Some(id(1, 3))).await.unwrap();
+    home.disk.save_committed(Some(id(1, 3))).unwrap();
     home.disk.save_acquaintances(&BTreeMap::from([(1, 17)])).await.unwrap();
     let store = home.identity.store;
     home.disk.close();
@@ -85,6 +85,17 @@ async fn everything_is_there_after_reopening() {
     assert_eq!(home.disk.snapshot().unwrap(), Some((head, data)));
     assert_eq!(home.disk.committed().unwrap(), Some(id(1, 3)));
     assert_eq!(home.disk.acquaintances().unwrap(), BTreeMap::from([(1, 17)]));
+}
+
+#[tokio::test]
+async fn the_committed_position_is_written_at_closing_if_no_write_took_it_along() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = open(dir.path());
+    home.disk.append(&[entry(0, "note")]).await.unwrap();
+    home.disk.save_committed(Some(id(1, 0))).unwrap();
+    assert_eq!(home.disk.committed().unwrap(), Some(id(1, 0)));
+    drop(home);
+    assert_eq!(open(dir.path()).disk.committed().unwrap(), Some(id(1, 0)));
 }
 
 /// Seed 2700 of the simulator: a build that took long replaced the snapshot that the leader had sent meanwhile, the log
