@@ -19,9 +19,8 @@ pub(crate) fn is_alive_for_enough(
     memory: &Memory,
     now: Mono,
 ) -> bool {
-    let fresh = memory.reports.values().filter(|(_, at)| now.since(*at) <= REPORT_AGE_MAX);
     let (mut alive, mut blind) = (0, 0);
-    for (report, _) in fresh {
+    for report in memory.fresh_reports(now) {
         match (report.sights.get(node).is_some_and(&counts), &report.doubt) {
             (true, _) => alive += 1,
             (false, None) => blind += 1,
@@ -69,8 +68,9 @@ fn why_unclear(record: &NodeRecord, rules: &Detection, memory: &Memory, now: Mon
     if record.verdict == Verdict::Unknown {
         return Waiting::NeverHeard;
     }
-    let fresh = memory.reports.values().filter(|(_, at)| now.since(*at) <= REPORT_AGE_MAX);
-    let faults = fresh.filter_map(|(report, _)| report.probe_faults.nodes.get(&record.node.name).copied());
+    let faults = memory
+        .fresh_reports(now)
+        .filter_map(|report| report.probe_faults.nodes.get(&record.node.name).copied());
     match faults.max_by_key(|fault| fault.explains_silence()) {
         Some(fault) => Waiting::CannotProbe { fault, after: without_probe_after(record, rules, fault) },
         None => Waiting::AskingKernel,

@@ -211,15 +211,25 @@ impl Memory {
     /// What is known of a node that may become a spare: what its BMC said last, however long ago, and whether it waits hot.
     pub(crate) fn presence(&self, node: &NodeId, now: Mono) -> Presence {
         let power = self.powers.get(node).map_or(LastPower::NeverAsked, |last| LastPower::of(last.power));
-        let fresh = self.reports.values().filter(|(_, at)| now.since(*at) <= REPORT_AGE_MAX);
-        let waits_hot = fresh.filter_map(|(report, _)| report.sights.get(node)).any(Sight::waits_hot);
+        let waits_hot = self.fresh_sights(node, now).any(Sight::waits_hot);
         Presence { power, waits_hot, fence_fault: start_blocker(self.fences.levels(node)) }
     }
 
     /// True if some member's fresh report says that the node is alive.
     pub(crate) fn is_heard(&self, node: &NodeId, now: Mono) -> bool {
-        let mut fresh = self.reports.values().filter(|(_, at)| now.since(*at) <= REPORT_AGE_MAX);
-        fresh.any(|(report, _)| matches!(report.sights.get(node), Some(Sight::Alive { .. })))
+        self.fresh_sights(node, now).any(|sight| matches!(sight, Sight::Alive { .. }))
+    }
+
+    /// The reports that are recent enough to count.
+    pub(crate) fn fresh_reports(&self, now: Mono) -> impl Iterator<Item = &Report> {
+        self.reports
+            .values()
+            .filter(move |(_, at)| now.since(*at) <= REPORT_AGE_MAX)
+            .map(|(report, _)| report)
+    }
+
+    pub(crate) fn fresh_sights(&self, node: &NodeId, now: Mono) -> impl Iterator<Item = &Sight> {
+        self.fresh_reports(now).filter_map(|report| report.sights.get(node))
     }
 
     /// True once no copy of this intent's effect can still take effect: it has ended, or its leader has lost the

@@ -59,7 +59,7 @@ impl Desk<'_> {
 
     /// A former node of the plan's instance that only power keeps from its volumes and networks, and that may be on. Here any
     /// sign counts, however old or soon after the fence: it only makes the failover wait. So a BMC that lies starts no second writer
-    /// while the node is heard.
+    /// while any member hears the node.
     pub(super) fn second_writer(&self, plan: &Plan) -> Option<NodeId> {
         let earlier = self.state.plans.values().filter(|it| it.decision.instance == plan.decision.instance);
         let unisolated = earlier.filter(|it| it.proof.as_ref().is_some_and(FenceProof::holds_only_while_off));
@@ -67,7 +67,7 @@ impl Desk<'_> {
             let node = &record.node.name;
             let read_on = self.memory.presence(node, self.now).power == LastPower::Read(Power::On);
             record.must_stay_off()
-                && (read_on || self.sights.heard_in(node).is_some() || is_being_cut(record))
+                && (read_on || self.memory.is_heard(node, self.now) || is_being_cut(record))
         };
         let record = unisolated.filter_map(|it| self.state.nodes.get(&it.decision.from)).find(may_run)?;
         Some(record.node.name.clone())

@@ -5,7 +5,7 @@
 use super::{Desk, Wishes};
 use crate::command::DrillResult::{self, Aborted, Failed, Passed};
 use crate::command::{DrillStep, Step};
-use crate::memory::{LastPower, POWER_AGE_MAX, REPORT_AGE_MAX};
+use crate::memory::{LastPower, POWER_AGE_MAX};
 use crate::plan::{Intent, Verdict};
 use crate::state::{Drill, DrillStage, NodeRecord, NodeState};
 use crate::waiting::Waiting;
@@ -126,9 +126,8 @@ impl Desk<'_> {
 
     /// True if any member hears its agent or gets a reply to a probe.
     fn is_heard(&self, node: &NodeId) -> bool {
-        let fresh = self.memory.reports.values().filter(|(_, at)| self.now.since(*at) <= REPORT_AGE_MAX);
-        let mut sights = fresh.filter_map(|(report, _)| report.sights.get(node));
-        sights
+        self.memory
+            .fresh_sights(node, self.now)
             .any(|sight| matches!(sight, Sight::Alive { .. } | Sight::Silent { kernel: Kernel::Answers, .. }))
     }
 
