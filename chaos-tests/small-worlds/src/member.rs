@@ -6,7 +6,8 @@
 
 use super::cluster::Span;
 use policies::*;
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::Write as _;
 use std::sync::Arc;
@@ -31,16 +32,24 @@ pub(crate) struct Member {
     pub(crate) print: u64,
     /// True once an input was taken after the fingerprint.
     pub(crate) touched: bool,
+    /// A hash of all that the engine was told, which decides all that it holds.
+    pub(crate) history: u64,
+}
+
+thread_local! {
+    /// Fingerprints by history, names and time. Taking one is most of the work, and many states differ only outside the engines.
+    static PRINTS: RefCell<HashMap<u64, u64>> = RefCell::default();
 }
 
 impl Member {
     pub(crate) fn new(id: MemberId, boot: BootId) -> Self {
         let engine = Engine::new(id, boot, "d");
-        Member { engine, names: Names::default(), print: 0, touched: true }
+        Member { engine, names: Names::default(), print: 0, touched: true, history: hash_of(&(id.0, boot.0)) }
     }
 
     pub(crate) fn handle(&mut self, now: Now, input: Input) -> Vec<Output> {
         self.touched = true;
+        self.history = hash_of(&(self.history, now.mono.0, format!("{input:?}")));
         self.engine.handle(now, input)
     }
 
@@ -66,7 +75,9 @@ impl Member {
 
     pub(crate) fn take_print(&mut self, now: Now) {
         if self.touched {
-            self.print = canonical(&self.engine, &self.names, now.mono);
+            let key = hash_of(&(self.history, &self.names, now.mono.0));
+            let take = || canonical(&self.engine, &self.names, now.mono);
+            self.print = PRINTS.with_borrow_mut(|prints| *prints.entry(key).or_insert_with(take));
             self.touched = false;
         }
     }
