@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 
 /// The environment variable that names the bug to switch on.
 const SWITCH: &str = "CHAOS_PLANTED";
+const FOLDER: &str = "chaos-tests/planted";
 /// Where the copy and its build are, below the workspace.
 const PLACE: &str = "target/planted";
 /// Seeds that the copy must play as the product does while no bug is switched on. Fewer: an edit that is not switched
@@ -82,6 +83,8 @@ pub struct Bug {
     pub finds: BTreeSet<String>,
     /// Within how many seeds it is found.
     pub seeds_max: u64,
+    /// The one of those that found it last. It is played first, which only saves time.
+    pub seed: Option<u64>,
     #[serde(default)]
     mode: Judged,
     edit: Vec<Edit>,
@@ -106,7 +109,6 @@ struct Edit {
 
 #[derive(Clone, Debug)]
 pub struct Finding {
-    /// The first seed that shows it.
     pub seed: u64,
     /// The checker that noticed first.
     pub checker: String,
@@ -135,7 +137,7 @@ fn read(path: &Path) -> Result<String, Broken> {
 /// # Errors
 /// One cannot be read, or none has that name.
 pub fn bugs(workspace: &Path, names: &[String]) -> Result<Vec<Bug>, Broken> {
-    let dir = workspace.join("chaos-tests/planted");
+    let dir = workspace.join(FOLDER);
     let failed = || format!("list {}", dir.display());
     let mut bugs = vec![];
     for entry in std::fs::read_dir(&dir).map_err(doing(failed()))? {
@@ -160,6 +162,18 @@ fn bug(path: &Path) -> Result<Bug, Broken> {
         return Err(Broken::TooLong(name));
     }
     Ok(Bug { name, ..bug })
+}
+
+/// Writes the seed that found a bug into the bug's file.
+///
+/// # Errors
+/// The file cannot be read or written.
+pub fn remember(workspace: &Path, bug: &Bug, seed: u64) -> Result<(), Broken> {
+    let path = workspace.join(FOLDER).join(format!("{}.toml", bug.name));
+    let line = |seed| format!("\nseed = {seed}");
+    let old = bug.seed.map(line).unwrap_or_default();
+    let text = read(&path)?.replacen(&old, "", 1).replacen("\nseeds_max", &(line(seed) + "\nseeds_max"), 1);
+    put(&path, text.as_bytes())
 }
 
 /// Makes the copy with all bugs in it and builds it. Gives the program.
@@ -399,7 +413,8 @@ pub fn hunt(program: &Path, bug: &Bug, jobs: usize) -> Outcome {
         Judged::Safety => Mode::Safety,
         Judged::Liveness => Mode::Liveness,
     };
-    let runs: Vec<Run> = (1..=bug.seeds_max).map(|seed| Run::whole(seed, mode)).collect();
+    let mut runs: Vec<Run> = (1..=bug.seeds_max).map(|seed| Run::whole(seed, mode)).collect();
+    runs.sort_by_key(|run| Some(run.seed) != bug.seed);
     let (found, other) = (Mutex::new(None::<Finding>), Mutex::new(BTreeMap::new()));
     play_each(
         &runs,

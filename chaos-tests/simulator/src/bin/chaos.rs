@@ -83,6 +83,9 @@ enum Verb {
     Planted {
         /// Only these bugs, by the names of their files in chaos-tests/planted/.
         names: Vec<String>,
+        /// Write the seed that found each bug into its file, to be played first next time.
+        #[arg(long)]
+        remember: bool,
         /// Seeds at a time; by default one for each processor.
         #[arg(long)]
         jobs: Option<usize>,
@@ -133,7 +136,7 @@ fn main() -> Result<ExitCode> {
         Verb::Run { seeds, mode, minutes, jobs, first } => {
             run(seeds, mode, minutes, jobs.unwrap_or_else(processors), first)
         }
-        Verb::Planted { names, jobs } => hunt(&names, jobs.unwrap_or_else(processors)),
+        Verb::Planted { names, remember, jobs } => hunt(&names, remember, jobs.unwrap_or_else(processors)),
         Verb::Replay { what, trace } => replay(&what.into(), trace),
         Verb::Shrink { what } => {
             let best = shrink(&what.into(), processors(), |run| {
@@ -301,7 +304,7 @@ fn replay(run: &Run, trace: bool) -> Result<ExitCode> {
     Ok(if report.violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn hunt(names: &[String], jobs: usize) -> Result<ExitCode> {
+fn hunt(names: &[String], remember: bool, jobs: usize) -> Result<ExitCode> {
     let began = Instant::now();
     let workspace = simulator::workspace();
     // All are built, whichever are played: another choice needs no other build.
@@ -311,7 +314,7 @@ fn hunt(names: &[String], jobs: usize) -> Result<ExitCode> {
     println!("{} bugs planted and built in {:.0} s", all.len(), began.elapsed().as_secs_f64());
     planted::is_the_product(&program, jobs)?;
     println!("with none switched on, the copy plays as the product does");
-    println!("{:<34} {:>5} {:>5}  {:<13} {:>7}", "bug", "seeds", "limit", "checker", "seconds");
+    println!("{:<34} {:>5} {:>5}  {:<13} {:>7}", "bug", "seed", "limit", "checker", "seconds");
     let mut missed = 0;
     for bug in &bugs {
         let outcome = planted::hunt(&program, bug, jobs);
@@ -323,6 +326,11 @@ fn hunt(names: &[String], jobs: usize) -> Result<ExitCode> {
         println!("{:<34} {seeds:>5} {limit:>5}  {checker:<13} {took:>7.1}", bug.name);
         for (checker, seed) in outcome.other.iter().filter(|_| outcome.found.is_none()) {
             println!("    seed {seed} fails in another way than expected: {checker}");
+        }
+        match outcome.found.as_ref().filter(|finding| Some(finding.seed) != bug.seed) {
+            Some(finding) if remember => planted::remember(workspace, bug, finding.seed)?,
+            Some(_) => println!("    not the seed in its file; --remember saves the search next time"),
+            None => {}
         }
         missed += usize::from(outcome.found.is_none());
     }

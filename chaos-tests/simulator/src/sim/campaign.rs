@@ -15,6 +15,9 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+/// A seed lives for a second and allocates all the time: large pages, and no tidying of freed memory.
+const MALLOC: &str = "glibc.malloc.hugetlb=1:glibc.malloc.top_pad=33554432:glibc.malloc.tcache_count=2000";
+
 /// What is to be played: the seed, and which part of its script.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Run {
@@ -115,6 +118,7 @@ impl Run {
     pub fn played_by(&self, player: &Player) -> io::Result<Verdict> {
         let mut child = Command::new(&player.program);
         child.arg("one").args(self.words()).stdin(Stdio::null());
+        child.env("GLIBC_TUNABLES", MALLOC);
         child.envs(player.environment.iter().map(|(name, value)| (name, value)));
         let output = child.output()?;
         let said = || {
