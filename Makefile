@@ -40,7 +40,7 @@ build: ## Build everything that runs, optimised
 quick: ## Check what a change touches, in seconds: format, lints, quick tests (BASE=main: all that has come since main)
 	@.ci/quick
 
-test: tools fmt-check tidy clippy programs unit smoke real ## Format, lints, all tests; installs what they need (.ci/tools)
+test: tools fmt-check tidy clippy unit smoke real ## Format, lints, all tests; installs what they need (.ci/tools)
 
 test-chaos: build ## Break the real programs (root; otherwise SKIPPED): 20 scenarios; SOAK=1h: by chance, as long (SEED=n)
 	@.ci/chaos-tools
@@ -83,16 +83,15 @@ tidy:
 	@.ci/timed $@ $(CARGO) test --quiet --locked --package tidy
 
 clippy:
-	@.ci/timed $@ $(CARGO) clippy $(ALL) --all-targets -- -D warnings
+	@.ci/timed "building and linting" .ci/lint $(ALL) --bins --tests --examples
 
 programs:
 	@.ci/timed $@ $(CARGO) build $(ALL) --bins
 
 unit:
-	@.ci/timed "$@, building" $(CARGO) test $(ALL) --tests --no-run
 	@.ci/timed $@ $(CARGO) test $(ALL) --tests -- --skip real::
 
-real: ## Tests with real programs and devices: QEMU, ipmi_sim, tgt, Open vSwitch, our own daemons
+real: programs ## Tests with real programs and devices: QEMU, ipmi_sim, tgt, Open vSwitch, our own daemons
 	@.ci/timed $@ $(CARGO) test $(ALL) --tests -- real::
 
 smoke: ## Play the whole product in simulated worlds (SEEDS=200, LIVENESS_SEEDS=50); `cargo chaos --help` for more

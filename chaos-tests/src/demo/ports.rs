@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
-/// Ports are drawn from here: above the usual services and below Linux's own range (32768 and up), which any outgoing
+/// Ports are drawn from here: above the OpenStack testbed and below Linux's own range (32768 and up), which any outgoing
 /// connection may take before the member binds its port.
-const PORTS: std::ops::Range<u16> = 12_000..32_000;
+const PORTS: std::ops::Range<u16> = 18_000..32_000;
 /// Drawing this often without success means that there is no free port.
 const TRIES_MAX: usize = 10_000;
 

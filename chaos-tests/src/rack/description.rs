@@ -26,7 +26,7 @@ pub const INVENTORY_FILE: &str = "inventory.toml";
 pub const MACHINES_MAX: usize = 2000;
 /// Ports are drawn from here: above the usual services and below Linux's own range (32768 and up), which any
 /// outgoing connection may take between `rack init` and `rack run`.
-const PORTS: std::ops::Range<u16> = 12_000..32_000;
+const PORTS: std::ops::Range<u16> = 18_000..32_000;
 /// Drawing a free port this often without success means that there is none.
 const PORT_TRIES_MAX: usize = 10_000;
 
