@@ -1,7 +1,7 @@
 //! What a member writes down of what it observes, and the bytes of it: the flight record.
 //!
 //! Why it exists: a policy that is not in force can be tried on what really happened only if somebody kept it, and also
-//! what was no news to the policy of the day: short silences (ADR 0012). What it never does: reach the engine.
+//! what was no news to the policy of the day: short silences (docs/policies.md). What it never does: reach the engine.
 //!
 //! Durations are measured on the member's steady clock and written as durations; moments are its wall clock's, so that
 //! the records of several members can be laid side by side.

@@ -1,6 +1,6 @@
 //! The flight recorder: what this member observed, in blocks, one sled database a day.
 //!
-//! Why it exists: a policy that is not in force can be tried on what really happened (ADR 0012).
+//! Why it exists: a policy that is not in force can be tried on what really happened (docs/policies.md).
 //! What it never does: stop or slow the member. Whoever records hands over and goes on; what the disk does not take is
 //! counted as lost, said once, and then everything is told anew. Both bounds drop whole days; if one day alone is above
 //! the bound in bytes, the rest of it is not kept.

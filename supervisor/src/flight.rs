@@ -1,4 +1,4 @@
-//! Writes down what this member observes: the flight recorder's pen (ADR 0012).
+//! Writes down what this member observes: the flight recorder's pen (docs/policies.md).
 //!
 //! Why it exists: the loop sees every observation on its way to the brain; what a replay needs of them is chosen here,
 //! and what has not changed is left out. What it never does: change an input, wait, or fail.

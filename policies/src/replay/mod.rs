@@ -1,5 +1,5 @@
 //! What another policy would have done: the flight records of all members, played once under the policies in force and
-//! once with a candidate (ADR 0012).
+//! once with a candidate (docs/policies.md).
 //!
 //! Why it exists: a number of a policy is best chosen by what really happened. What it never does: model detection a
 //! second time; how a sight changes and what it means, self-doubt, the verdict and the brakes are production's own
