@@ -100,7 +100,7 @@ struct Member {
     held_up: Option<Vec<Report>>,
     /// Counts its starts: also its boot id.
     life: u64,
-    idle: Option<String>,
+    idle: Option<Waiting>,
 }
 
 struct World {
@@ -123,6 +123,8 @@ struct World {
     last_commit: u64,
     busy_until: u64,
     reasons: BTreeMap<Subject, BTreeSet<String>>,
+    /// What `reasons` was made from.
+    waiting: BTreeMap<Subject, Vec<Waiting>>,
     out: String,
 }
 
@@ -144,6 +146,7 @@ impl World {
             last_commit: 0,
             busy_until: QUIET_AFTER,
             reasons: BTreeMap::new(),
+            waiting: BTreeMap::new(),
             out: String::new(),
         };
         for id in (1..=3).map(MemberId) {
@@ -475,12 +478,13 @@ impl World {
     /// Prints each reason that is new.
     fn tell_reasons(&mut self, id: MemberId) {
         let Some(member) = self.members.get_mut(&id) else { return };
-        let idle = member.engine.not_acting().map(|why| format!("{id} [{}] {why}", variant(&why)));
+        let idle = member.engine.not_acting();
         let changed = member.idle != idle;
         member.idle.clone_from(&idle);
         let acts = self.leader == Some(id) && idle.is_none();
-        let mut lines: Vec<String> = idle.filter(|_| changed).into_iter().collect();
-        if acts {
+        let mut lines: Vec<String> =
+            idle.iter().filter(|_| changed).map(|why| format!("{id} [{}] {why}", variant(why))).collect();
+        if acts && *member.engine.waiting() != self.waiting {
             let mut reasons: BTreeMap<Subject, BTreeSet<String>> = BTreeMap::new();
             for (subject, all) in member.engine.waiting() {
                 let known = self.reasons.get(subject);
@@ -496,6 +500,7 @@ impl World {
             // What already holds when the story begins is told in its first moment.
             if self.now >= SETTLED {
                 self.reasons = reasons;
+                self.waiting.clone_from(member.engine.waiting());
             }
         }
         lines.iter().for_each(|line| self.say("wait", line));
