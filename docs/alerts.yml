@@ -9,14 +9,14 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations:
-          summary: No member sees a leader, so nothing that fails is brought back.
+          summary: No member sees a leader, so nothing fails over.
           action: "`hactl member list` shows who is missing; a majority of the voters must run and reach each other."
       - alert: HaFailoverStuck
         expr: max(ha_failover_stuck) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} failovers need a human."
+          summary: "{{ $value }} failovers are stuck."
           action: "`hactl failover list`, then `hactl explain ID`: it names the proof that is missing."
       - alert: HaFailedNodeNotActedOn
         expr: max by (node, reason) (ha_node_withheld{reason!="unclean"}) > 0
@@ -71,7 +71,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} objects of the kind {{ $labels.kind }} that failovers would need are not fine: {{ $labels.finding }}."
+          summary: "{{ $value }} {{ $labels.kind }} checks failed: {{ $labels.finding }}."
           action: "`hactl coverage` names each and what its provider says."
       - alert: HaLossUncovered
         expr: max by (kind) (ha_losses_uncovered) > 0
@@ -100,13 +100,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.node }} was released, and its cloud could not clean it; it stays quarantined."
-          action: "`hactl node show {{ $labels.node }}` says why. See to it, and `hactl node release {{ $labels.node }}` again."
+          action: "`hactl node show {{ $labels.node }}` says why. Fix that and run `hactl node release {{ $labels.node }}` again."
       - alert: HaProviderDrift
         expr: max by (provider) (ha_provider_drift) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} objects are other at {{ $labels.provider }} than described, or gone; a failover would go by the description."
+          summary: "{{ $value }} objects differ from {{ $labels.provider }} or are gone; a failover would go by the description."
           action: "`hactl openstack drift {{ $labels.provider }}` shows both sides; `hactl openstack import` takes one over."
       - alert: HaMemberBehind
         expr: max by (member) (ha_raft_behind_entries) > 1000
@@ -115,3 +115,49 @@ groups:
         annotations:
           summary: "Member {{ $labels.member }} is {{ $value }} entries behind the leader."
           action: "Look at its disk and its network; `hactl member list -o wide` says whether the cluster could lose another."
+      - alert: HaMemberDown
+        expr: max by (member) (ha_member_up) == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.member }} is down or cut off from the leader."
+          action: "Run `systemctl status ha-supervisord` on it; `hactl member list` shows its address."
+      - alert: HaFailoverHappened
+        expr: time() - max by (node) (ha_failover_start_timestamp_seconds{trigger="failure"}) < 1800
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} failed, and a failover began in the last 30 minutes."
+          action: "`hactl explain {{ $labels.node }}` shows the cause and the result."
+      - alert: HaNodeQuarantined
+        expr: max by (node) (ha_node_state{state="quarantined"}) unless on (node) ha_node_maintenance
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} is quarantined and cannot serve as a spare."
+          action: "Repair it, then run `hactl node release {{ $labels.node }} --reason ...`."
+      - alert: HaAgentSilent
+        expr: sum by (node) (ha_agent_silent) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Heartbeats of {{ $labels.node }} do not reach {{ $value }} of the members."
+          action: "`hactl explain {{ $labels.node }}` shows which. Check the agent's service, key and list of members."
+      - alert: HaNodeDegraded
+        expr: max by (node) (ha_node_verdict{verdict="gray"}) and on (node) ha_node_state{state="active"} unless on (node) ha_node_maintenance
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} is reachable, but heartbeats or disk writes are missing."
+          action: "`hactl explain {{ $labels.node }}` says which."
+      - alert: HaCertificateExpiring
+        expr: min by (instance, certificate) (ha_certificate_expiry_timestamp_seconds) - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.certificate }}.pem of {{ $labels.instance }} expires within 30 days."
+          action: "Renew it and restart the member: docs/install.md, Certificates."
+      - alert: HaWebhookFailing
+        expr: max by (instance) (increase(ha_webhook_notices_total{result="lost"}[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} could not deliver notices to its webhook."
+          action: "Run `ha-supervisord webhook test` on it. The notices are in its journal."

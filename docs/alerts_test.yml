@@ -52,14 +52,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: No member sees a leader, so nothing that fails is brought back.
+              summary: No member sees a leader, so nothing fails over.
               action: "`hactl member list` shows who is missing; a majority of the voters must run and reach each other."
       - eval_time: 5m
         alertname: HaFailoverStuck
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: 1 failovers need a human.
+              summary: 1 failovers are stuck.
               action: "`hactl failover list`, then `hactl explain ID`: it names the proof that is missing."
       - eval_time: 5m
         alertname: HaFailedNodeNotActedOn
@@ -88,7 +88,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, kind: port, finding: absent}
             exp_annotations:
-              summary: "2 objects of the kind port that failovers would need are not fine: absent."
+              summary: "2 port checks failed: absent."
               action: "`hactl coverage` names each and what its provider says."
       - eval_time: 90m
         alertname: HaLossUncovered
@@ -117,13 +117,13 @@ tests:
           - exp_labels: {severity: warning, node: n5}
             exp_annotations:
               summary: n5 was released, and its cloud could not clean it; it stays quarantined.
-              action: "`hactl node show n5` says why. See to it, and `hactl node release n5` again."
+              action: "`hactl node show n5` says why. Fix that and run `hactl node release n5` again."
       - eval_time: 20m
         alertname: HaProviderDrift
         exp_alerts:
           - exp_labels: {severity: warning, provider: cloud}
             exp_annotations:
-              summary: "2 objects are other at cloud than described, or gone; a failover would go by the description."
+              summary: "2 objects differ from cloud or are gone; a failover would go by the description."
               action: "`hactl openstack drift cloud` shows both sides; `hactl openstack import` takes one over."
       - eval_time: 5m
         alertname: HaMemberBehind
@@ -178,3 +178,115 @@ tests:
             exp_annotations:
               summary: "n1 is silent, and the members reach no verdict: cannot_probe."
               action: "`hactl explain n1` says why."
+  # Member 2 only restarts.
+  - interval: 1m
+    input_series:
+      - {series: 'ha_member_up{instance="m1",member="2"}', values: '1+0x3 0 1+0x9'}
+      - {series: 'ha_member_up{instance="m1",member="3"}', values: '1 0+0x5 1+0x5'}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: HaMemberDown, exp_alerts: []}
+      - eval_time: 4m
+        alertname: HaMemberDown
+        exp_alerts:
+          - exp_labels: {severity: warning, member: "3"}
+            exp_annotations:
+              summary: "Member 3 is down or cut off from the leader."
+              action: "Run `systemctl status ha-supervisord` on it; `hactl member list` shows its address."
+  # The series is born with the first failover. An evacuation is no alarm.
+  - interval: 1m
+    input_series:
+      - {series: 'ha_failover_start_timestamp_seconds{instance="m1",node="n1",trigger="failure"}', values: '_x5 290+0x40'}
+      - {series: 'ha_failover_start_timestamp_seconds{instance="m1",node="n2",trigger="operator"}', values: '_x5 290+0x40'}
+    alert_rule_test:
+      - {eval_time: 36m, alertname: HaFailoverHappened, exp_alerts: []}
+      - eval_time: 5m
+        alertname: HaFailoverHappened
+        exp_alerts:
+          - exp_labels: {severity: warning, node: "n1"}
+            exp_annotations:
+              summary: "n1 failed, and a failover began in the last 30 minutes."
+              action: "`hactl explain n1` shows the cause and the result."
+  # n2 is being repaired.
+  - interval: 1m
+    input_series:
+      - {series: 'ha_node_state{node="n1",state="quarantined"}', values: '1+0x20'}
+      - {series: 'ha_node_state{node="n2",state="quarantined"}', values: '1+0x20'}
+      - {series: 'ha_node_maintenance{node="n2"}', values: '1+0x20'}
+    alert_rule_test:
+      - {eval_time: 14m, alertname: HaNodeQuarantined, exp_alerts: []}
+      - eval_time: 16m
+        alertname: HaNodeQuarantined
+        exp_alerts:
+          - exp_labels: {severity: warning, node: "n1"}
+            exp_annotations:
+              summary: "n1 is quarantined and cannot serve as a spare."
+              action: "Repair it, then run `hactl node release n1 --reason ...`."
+  # The agent does not know the second member.
+  - interval: 1m
+    input_series:
+      - {series: 'ha_agent_silent{instance="m1",node="n1"}', values: '0+0x5'}
+      - {series: 'ha_agent_silent{instance="m2",node="n1"}', values: '1+0x5'}
+      - {series: 'ha_agent_silent{instance="m2",node="n2"}', values: '0+0x5'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: HaAgentSilent, exp_alerts: []}
+      - eval_time: 3m
+        alertname: HaAgentSilent
+        exp_alerts:
+          - exp_labels: {severity: warning, node: "n1"}
+            exp_annotations:
+              summary: "Heartbeats of n1 do not reach 1 of the members."
+              action: "`hactl explain n1` shows which. Check the agent's service, key and list of members."
+  # n2 runs nothing.
+  - interval: 1m
+    input_series:
+      - {series: 'ha_node_verdict{node="n1",verdict="gray"}', values: '1+0x5'}
+      - {series: 'ha_node_verdict{node="n2",verdict="gray"}', values: '1+0x5'}
+      - {series: 'ha_node_state{node="n1",state="active"}', values: '1+0x5'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: HaNodeDegraded, exp_alerts: []}
+      - eval_time: 3m
+        alertname: HaNodeDegraded
+        exp_alerts:
+          - exp_labels: {severity: warning, node: "n1"}
+            exp_annotations:
+              summary: "n1 is reachable, but heartbeats or disk writes are missing."
+              action: "`hactl explain n1` says which."
+  # 30 days and 2 minutes are left.
+  - interval: 1m
+    input_series:
+      - {series: 'ha_certificate_expiry_timestamp_seconds{instance="m1",certificate="ca"}', values: '2592120+0x5'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: HaCertificateExpiring, exp_alerts: []}
+      - eval_time: 3m
+        alertname: HaCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "m1", certificate: "ca"}
+            exp_annotations:
+              summary: "ca.pem of m1 expires within 30 days."
+              action: "Renew it and restart the member: docs/install.md, Certificates."
+  # The first lost notice counts.
+  - interval: 1m
+    input_series:
+      - {series: 'ha_webhook_notices_total{instance="m1",result="lost"}', values: '0+0x2 1+0x5'}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: HaWebhookFailing, exp_alerts: []}
+      - eval_time: 4m
+        alertname: HaWebhookFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: "m1"}
+            exp_annotations:
+              summary: "m1 could not deliver notices to its webhook."
+              action: "Run `ha-supervisord webhook test` on it. The notices are in its journal."
+  # A BMC does not answer.
+  - interval: 1m
+    input_series:
+      - {series: 'ha_node_fence_fault{node="n1",fault="unreachable",impact="unfenceable"}', values: '1+0x9'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: HaNodeUnfenceable, exp_alerts: []}
+      - eval_time: 6m
+        alertname: HaNodeUnfenceable
+        exp_alerts:
+          - exp_labels: {severity: critical, node: "n1", fault: "unreachable"}
+            exp_annotations:
+              summary: "n1 cannot be fenced: unreachable."
+              action: "`hactl node check n1` says how to fix it."

@@ -213,7 +213,7 @@ pub fn create_token(
         hash(&token).to_hex()
     );
     let gap = if text.is_empty() { "" } else { "\n" };
-    files::replace(path, format!("{text}{gap}{entry}").as_bytes(), Access::Private)
+    files::replace(path, format!("{text}{gap}{entry}").as_bytes(), Access::Member)
         .map_err(AuthError::File)?;
     Ok((token, entry))
 }

@@ -81,6 +81,11 @@ impl Home {
         self.dir.join("tokens.toml")
     }
 
+    /// Where notices are posted; may be missing.
+    pub fn webhook(&self) -> PathBuf {
+        self.dir.join("webhook.url")
+    }
+
     /// The context of `hactl` for the first operator.
     pub fn hactl(&self) -> PathBuf {
         self.dir.join("hactl.toml")

@@ -8,14 +8,15 @@ use crate::auth::{AuthError, Tokens};
 use crate::clouds::Clouds;
 use crate::config::{Config, Home};
 use crate::executor::Executor;
+use crate::expiry::Validity;
 use crate::ingest::{Counters, Ears, Ingest, IngestError};
 use crate::metrics::{Metrics, MetricsError};
-use crate::notify;
 use crate::outside::Devices;
 use crate::runtime::{Runtime, Stopped};
 use crate::seal::{Seal, SealError};
 use crate::tenants::Tenants;
 use crate::tls::{Credentials, TlsError};
+use crate::{notices, notify};
 use futures::future::OptionFuture;
 use policies::View;
 use raft_store::{BootstrapError, Flight, OpenError, Store, StoreEvent, Timing, Tls};
@@ -23,6 +24,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DaemonError {
@@ -64,6 +66,8 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let seal = Seal::load(&home.seal_key(), &config.cluster.id).map_err(DaemonError::Seal)?;
     let tokens = Arc::new(Tokens::open(home.tokens()).map_err(DaemonError::Tokens)?);
     let metrics = Metrics::new(&config.cluster.name, config.me()).map_err(DaemonError::Metrics)?;
+    let certificates = Validity::of_member(home).map_err(DaemonError::Tls)?;
+    metrics.health.certificates(&certificates);
 
     let hears = config.member.heartbeat_socket().map_err(address)?;
     let heard = Arc::new(Counters::default());
@@ -77,6 +81,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         None => None,
     };
     let (store, events) = open_store(home, &config, &credentials).await?;
+    let metrics = metrics.counting_after(store.read(|state| state.applied));
     tracing::info!(member = %config.me(), api = %serves, heartbeats = %hears, "this member runs");
 
     let (view, viewed) = watch::channel(Arc::new(View::default()));
@@ -93,6 +98,8 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         config: Arc::new(config.clone()),
     };
     let tls = credentials.api_server().map_err(DaemonError::Tls)?;
+    let mut notices = JoinSet::new();
+    notices.spawn(notices::run(home.clone(), state.clone(), certificates.into()));
     let boot =
         boots.map(|boots| api::serve(boots, None, config.api, api::boot_router(state.clone()), stop.clone()));
     let api = api::serve(listener, Some(tls), config.api, api::router(state), stop.clone());
@@ -122,7 +129,11 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         domain,
         tape,
     };
-    let ended = runtime.run(stop).await;
+    let ended = tokio::select! {
+        ended = runtime.run(stop) => ended,
+        Some(ended) = notices.join_next() => ended.flatten().map_err(Stopped::Task),
+    };
+    notices.shutdown().await;
     if let Err(error) = notify::stopping() {
         tracing::warn!(%error, "tell systemd that we stop");
     }

@@ -6,21 +6,23 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, chown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, chown, fchown};
 use std::path::{Path, PathBuf};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// Only its owner (mode 0600).
+    /// Only the user who writes it (mode 0600).
     Private,
-    /// Everyone (mode 0644).
+    /// Only the owner of its directory (mode 0600): root sets a member up, and another user runs it.
+    Member,
+    /// Everyone (mode 0644). Owned like `Member`, as a umask may leave it to its owner alone.
     Public,
 }
 
 impl Access {
     fn mode(self) -> u32 {
         match self {
-            Access::Private => 0o600,
+            Access::Private | Access::Member => 0o600,
             Access::Public => 0o644,
         }
     }
@@ -126,6 +128,12 @@ pub fn read_text_of(path: &Path, bytes_max: u64) -> Result<String, FileError> {
 
 fn write_new(path: &Path, content: &[u8], access: Access) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(access.mode()).open(path)?;
+    if access != Access::Private && file.metadata()?.uid() == 0 {
+        let dir = fs::metadata(parent(path))?;
+        if dir.uid() != 0 {
+            fchown(&file, Some(dir.uid()), Some(dir.gid()))?;
+        }
+    }
     file.write_all(content)?;
     file.sync_all()?;
     sync_parent(path)
@@ -140,8 +148,11 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
 
 /// A new or removed name is durable only once its directory is.
 fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(parent)?.sync_all()
+    File::open(parent(path))?.sync_all()
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn io_error(doing: &'static str, path: &Path, source: io::Error) -> FileError {

@@ -140,12 +140,12 @@ pub fn init(
     };
     files::create_dir(home.dir()).map_err(InitError::File)?;
     write_all(&[
-        (home.ca_key(), ca.key.as_str(), Access::Private),
+        (home.ca_key(), ca.key.as_str(), Access::Member),
         (home.ca_cert(), &ca.cert, Access::Public),
-        (home.admin_key(), &admin.key, Access::Private),
+        (home.admin_key(), &admin.key, Access::Member),
         (home.admin_cert(), &admin.cert, Access::Public),
         (home.hactl(), &context_text(&context)?, Access::Public),
-        (home.founding(), "", Access::Private),
+        (home.founding(), "", Access::Member),
     ])?;
     write_member(home, &ca.cert, &cert, &seal_key, &text, false)?;
     Ok(config)
@@ -259,9 +259,9 @@ fn write_member(
         write_all(&[(home.ca_cert(), ca, Access::Public)])?;
     }
     write_all(&[
-        (home.member_key(), issued.key.as_str(), Access::Private),
+        (home.member_key(), issued.key.as_str(), Access::Member),
         (home.member_cert(), &issued.cert, Access::Public),
-        (home.seal_key(), seal_key, Access::Private),
+        (home.seal_key(), seal_key, Access::Member),
         (home.config(), config, Access::Public),
     ])
 }

@@ -16,12 +16,15 @@ pub mod daemon;
 pub mod document;
 mod drift;
 pub mod executor;
+pub mod expiry;
 pub mod files;
 pub mod flight;
 pub mod ingest;
 pub mod init;
 mod initiators;
+pub mod inspect;
 pub mod metrics;
+pub mod notices;
 pub mod notify;
 pub mod outside;
 #[doc(hidden)]

@@ -7,12 +7,13 @@
 //! state when somebody asks, so they cannot go stale.
 
 mod detection;
+pub(crate) mod health;
 mod readiness;
 mod zero;
 
 use policies::{
-    Action, ClusterState, Command, Coverage, MemberId, Millis, NodeState, Outcome, PlanId, Proposal,
-    ProviderId, Step,
+    Action, ClusterState, Command, Coverage, LogIndex, MemberId, Millis, NodeState, Outcome, PlanId,
+    Proposal, ProviderId, Step, View,
 };
 use prometheus::core::Collector;
 use prometheus::{
@@ -37,6 +38,9 @@ pub struct MetricsError {
 pub struct Metrics {
     registry: Registry,
     pub(crate) detection: detection::Detection,
+    pub(crate) health: health::Health,
+    /// The last entry that an earlier run of this member has counted.
+    counted: Option<LogIndex>,
     heartbeats: IntCounterVec,
     answers: IntCounterVec,
     detections: IntCounterVec,
@@ -85,6 +89,8 @@ pub struct Scene<'a> {
     pub me: MemberId,
     pub leader: Option<MemberId>,
     pub progress: &'a Progress,
+    pub view: &'a View,
+    pub members: &'a [MemberId],
     /// Who is covered, if this member leads.
     pub coverage: Option<&'a Coverage>,
 }
@@ -105,7 +111,7 @@ impl Metrics {
         let build = add(&r, IntGaugeVec::new(build, &["version", "cluster", "member"]))?;
         build.with_label_values(&[env!("CARGO_PKG_VERSION"), cluster, &me.0.to_string()]).set(1);
         let (flight_records, flight_bytes) = flight_metrics(&r)?;
-        let drift = "Objects that are other at their cloud than described, or gone, when it was last looked at; told by the leader, and not while the cloud cannot be read.";
+        let drift = "Objects that differed from the cloud, or were gone, at the last comparison; reported by the leader, and not while the cloud cannot be read.";
         let drift = Opts::new("ha_provider_drift", drift);
         Ok(Metrics {
             heartbeats: counters(
@@ -159,6 +165,8 @@ impl Metrics {
                 &FAST,
             )?,
             detection: detection::Detection::new(&r)?,
+            health: health::Health::new(&r)?,
+            counted: None,
             flight_records,
             flight_bytes,
             drift: add(&r, IntGaugeVec::new(drift, &["provider"]))?,
@@ -178,6 +186,11 @@ impl Metrics {
         .zeroed())
     }
 
+    /// A member applies its log again when it starts. Counting that would show old events as new ones.
+    pub(crate) fn counting_after(self, applied: LogIndex) -> Metrics {
+        Metrics { counted: Some(applied), ..self }
+    }
+
     pub fn effect(&self, action: &Action, outcome: &Outcome, took: Millis) {
         let action = word(action);
         self.effects.with_label_values(&[action.as_str(), &word(outcome)]).inc();
@@ -187,6 +200,9 @@ impl Metrics {
     /// An entry was applied; `state` is the state after it. Every member counts every entry, so dashboards take the
     /// maximum over members and not the sum.
     pub fn applied(&self, proposal: &Proposal, state: &ClusterState) {
+        if Some(state.applied) <= self.counted {
+            return;
+        }
         match proposal.command.unforced() {
             Command::Lead { step, .. } => self.applied_step(step, state),
             Command::Cancel { plan, .. } => self.ended(state, *plan, "cancelled"),
@@ -301,6 +317,7 @@ impl Metrics {
     pub fn text(&self, scene: Scene<'_>) -> Result<String, MetricsError> {
         let gauges = Registry::new();
         describe_cluster(&gauges, scene)?;
+        health::describe(&gauges, scene)?;
         describe_nodes(&gauges, scene.state)?;
         readiness::describe_drills(&gauges, scene.state)?;
         if let Some(coverage) = scene.coverage {
@@ -362,16 +379,16 @@ fn describe_cluster(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsError> 
 /// Told by the leader only, so that dashboards need no sum over members.
 fn describe_coverage(r: &Registry, coverage: &Coverage) -> Result<(), MetricsError> {
     let help =
-        "Instances that would not come back by themselves if their node were lost; told by the leader.";
+        "Instances that would not come back by themselves if their node were lost; reported by the leader.";
     let uncovered: IntGauge = add(r, IntGauge::new("ha_instances_uncovered", help))?;
     uncovered.set(i64::try_from(coverage.uncovered().count()).unwrap_or(i64::MAX));
-    let help = "Failure domains whose loss is not covered, by kind; told by the leader.";
+    let help = "Failure domains whose loss is not covered, by kind; reported by the leader.";
     let losses: IntGaugeVec = add(r, IntGaugeVec::new(Opts::new("ha_losses_uncovered", help), &["kind"]))?;
     for (domain, loss) in &coverage.losses {
         let kind = domain.split('/').next().unwrap_or_default();
         losses.with_label_values(&[kind]).add(i64::from(!loss.is_covered()));
     }
-    let help = "Ports, volumes, boot images, snapshots and backups that are not fine, by what their provider says; told by the leader.";
+    let help = "Ports, volumes, boot images, snapshots and backups that are not fine, by what their provider says; reported by the leader.";
     let failed = Opts::new("ha_checks_failed", help);
     let failed: IntGaugeVec = add(r, IntGaugeVec::new(failed, &["kind", "finding"]))?;
     for kind in ["port", "volume", "boot", "snapshot"] {
@@ -426,7 +443,7 @@ fn describe_nodes(r: &Registry, state: &ClusterState) -> Result<(), MetricsError
 }
 
 /// The snake-case name of an enum's variant, the same as in JSON: one word per idea, in labels too.
-fn word(variant: &impl Serialize) -> String {
+pub(crate) fn word(variant: &impl Serialize) -> String {
     match serde_json::to_value(variant) {
         Ok(Value::String(name)) => name,
         Ok(Value::Object(fields)) => match fields.get("do") {
@@ -442,169 +459,4 @@ fn seconds(length: Millis) -> f64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use policies::*;
-
-    pub(super) fn text(metrics: &Metrics, state: &ClusterState) -> String {
-        let replicated = [(MemberId(2), LogIndex(7))].into();
-        let progress = Progress { last: Some(LogIndex(9)), replicated, ..Progress::default() };
-        let leader = Some(MemberId(1));
-        let losses = [(
-            "rack/r1".to_owned(),
-            Loss { spares: [("web".parse().unwrap(), None)].into(), ..Loss::default() },
-        )];
-        let findings = vec![FenceFinding::blocking(FenceFault::Password, "no")];
-        let levels = [DeviceCheck { findings, ..DeviceCheck::default() }].into();
-        let fences = [("n1".parse().unwrap(), FenceReadiness { levels, ..FenceReadiness::default() })].into();
-        let coverage = &Coverage { losses: losses.into(), fences, ..Coverage::default() };
-        let (me, progress) = (MemberId(1), &progress);
-        metrics.text(Scene { state, me, leader, progress, coverage: Some(coverage) }).unwrap()
-    }
-
-    #[test]
-    fn an_empty_cluster_shows_its_gauges() {
-        let metrics = Metrics::new("demo", MemberId(1)).unwrap();
-        let text = text(&metrics, &ClusterState::default());
-        for line in [
-            "ha_armed 0",
-            "ha_nodes_unfenceable 1",
-            "ha_node_fence_fault{fault=\"password\",impact=\"unfenceable\",node=\"n1\"} 1",
-            "ha_raft_behind_entries{member=\"2\"} 2",
-            "ha_raft_is_leader 1",
-            "ha_nodes{state=\"spare\"} 0",
-            "ha_failover_in_progress 0",
-            "ha_instances_uncovered 0",
-            "ha_losses_uncovered{kind=\"rack\"} 1",
-        ] {
-            assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
-        }
-        assert!(text.contains("ha_build_info{cluster=\"demo\",member=\"1\",version="));
-    }
-
-    #[test]
-    fn what_happened_is_counted_by_its_words() {
-        let metrics = Metrics::new("demo", MemberId(1)).unwrap();
-        let node: NodeId = "n1".parse().unwrap();
-        let done = Outcome::Done(Seen::On);
-        metrics.effect(&Action::PowerOn { node: node.clone() }, &done, Millis(300));
-        metrics.heartbeats([("accepted", 5)]);
-        metrics.heartbeats([("accepted", 7)]);
-        metrics.answered("GET", "/v1/nodes/{name}", 200, Duration::from_millis(2));
-        let step = Step::Withhold { node, why: Waiting::FencesInFlight { now: 1, max: 1 } };
-        let command = Command::Lead { leader: LeaderEpoch(1), step };
-        metrics.applied(&Proposal { at: Wall(0), by: "member/m1".into(), command }, &ClusterState::default());
-        let text = text(&metrics, &ClusterState::default());
-        for line in [
-            "ha_effects_total{action=\"power_on\",result=\"done\"} 1",
-            "ha_effect_duration_seconds_bucket{action=\"power_on\",le=\"0.5\"} 1",
-            "ha_heartbeats_total{result=\"accepted\"} 7",
-            "ha_guard_blocks_total{guard=\"fences_in_flight\"} 1",
-            "ha_decisions_total{decision=\"withheld\"} 1",
-            "ha_api_requests_total{code=\"200\",method=\"GET\",route=\"/v1/nodes/{name}\"} 1",
-        ] {
-            assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
-        }
-    }
-
-    #[test]
-    fn every_name_follows_the_conventions() {
-        let metrics = Metrics::new("demo", MemberId(1)).unwrap();
-        metrics.proposed("applied", Duration::from_millis(1));
-        metrics.heartbeats([("accepted", 1)]);
-        for line in
-            text(&metrics, &ClusterState::default()).lines().filter(|line| line.starts_with("# TYPE "))
-        {
-            let words: Vec<&str> = line.split(' ').collect();
-            let (name, kind) = (words[2], words[3]);
-            assert!(name.starts_with("ha_"), "{name}");
-            assert_eq!(kind == "counter", name.ends_with("_total"), "{name}");
-            assert_eq!(kind == "histogram", name.ends_with("_seconds"), "{name}");
-        }
-    }
-
-    /// Every family once, so that each shows its labels.
-    pub(super) fn everything() -> String {
-        let metrics = Metrics::new("demo", MemberId(1)).unwrap();
-        let mut state = ClusterState::default();
-        let node: Node = toml::from_str("name = \"n1\"\ncapabilities = { cpus = 64 }").unwrap();
-        let documents = Documents { nodes: vec![node], ..Documents::default() };
-        let n1: NodeId = "n1".parse().unwrap();
-        let maintain = Command::Maintain { node: n1.clone(), reason: Some("fans".into()), until: None };
-        let took_over = Command::TookOver { member: MemberId(1), boot: BootId(1) };
-        let lead = |step| Command::Lead { leader: LeaderEpoch(3), step };
-        let verdict = Verdict::Failed(Cause::Silent);
-        let judge = lead(Step::Judge { node: n1.clone(), verdict, evidence: Evidence::default() });
-        let withhold = lead(Step::Withhold { node: n1.clone(), why: Waiting::NothingToMove });
-        let found = Box::new(Capabilities { cpus: Some(32), ..Capabilities::default() });
-        let discover = lead(Step::Discover { node: n1.clone(), found });
-        let describe = Command::Describe(Box::new(documents));
-        let commands = [describe, maintain, took_over, judge, withhold, discover];
-        for (index, command) in (1..).zip(commands) {
-            let proposal = Proposal { at: Wall(0), by: "test".into(), command };
-            state.apply(LogIndex(index), &proposal).unwrap();
-            metrics.applied(&proposal, &state);
-        }
-        let stage = DrillStage::Ended { result: DrillResult::Passed(String::new()), at: Wall(0) };
-        let drill = Drill { id: LogIndex(7), order: Order::default(), start_max: Millis(0), stage };
-        state.nodes.get_mut(&n1).unwrap().drill = Some(Box::new(drill));
-        metrics.effect(&Action::PowerOn { node: n1 }, &Outcome::Done(Seen::On), Millis(300));
-        metrics.heartbeats([("accepted", 1)]);
-        metrics.answers([("sent", 1)]);
-        metrics.detection.show(&detection::tests::view());
-        metrics.flight(&TapeState::default());
-        metrics.drift([(&"gone".parse().unwrap(), 7)]);
-        metrics.drift([(&"cloud".parse().unwrap(), 2)]);
-        metrics.proposed("applied", Duration::from_millis(1));
-        metrics.answered("GET", "/v1/status", 200, Duration::from_millis(2));
-        metrics.failovers.with_label_values(&["done"]).inc();
-        metrics.cut_again.with_label_values(&["n1"]).inc();
-        metrics.phase_seconds.with_label_values(&["fencing"]).observe(1.0);
-        text(&metrics, &state)
-    }
-
-    #[test]
-    fn the_alert_rules_ask_for_metrics_that_there_are() {
-        let text = everything();
-        let rules = include_str!("../../docs/alerts.yml");
-        let words = rules.lines().filter(|line| line.trim_start().starts_with("expr:"));
-        let words = words.flat_map(|line| line.split(|c: char| c != '_' && !c.is_ascii_alphanumeric()));
-        let names: Vec<&str> = words.filter(|word| word.starts_with("ha_")).collect();
-        assert!(names.len() >= 8, "{names:?}");
-        for name in names {
-            assert!(text.contains(&format!("# TYPE {name} ")), "{name}");
-        }
-    }
-
-    #[test]
-    fn the_table_in_the_documentation_is_the_table_in_the_program() {
-        let text = everything();
-        let mut found = String::from(
-            "# Metrics\n\nServed at `/metrics` of each member to callers with the role `reader`; \
-             docs/CONFIGURATION.md shows how to scrape.\nWritten by `UPDATE_EXPECT=1 cargo test -p supervisor metrics`; \
-             do not edit.\n\n| name | kind | labels | meaning |\n| --- | --- | --- | --- |\n",
-        );
-        for line in text.lines() {
-            let Some((name, help)) = line.strip_prefix("# HELP ").and_then(|rest| rest.split_once(' '))
-            else {
-                continue;
-            };
-            let kind = text.lines().find_map(|line| line.strip_prefix(&format!("# TYPE {name} "))).unwrap();
-            let is_its = |line: &&str| line.starts_with(name) && !line.starts_with('#');
-            let sample = text.lines().find(is_its).unwrap();
-            let labels = sample
-                .split_once('{')
-                .and_then(|(_, rest)| rest.rsplit_once('}'))
-                .map_or("", |(labels, _)| labels);
-            let labels =
-                labels.split("\",").filter_map(|label| label.split_once('=')).map(|(label, _)| label);
-            let labels: Vec<&str> = labels.filter(|label| *label != "le").collect();
-            found.push_str(&format!("| `{name}` | {kind} | {} | {help} |\n", labels.join(", ")));
-        }
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/METRICS.md");
-        if std::env::var_os("UPDATE_EXPECT").is_some() {
-            std::fs::write(&path, &found).unwrap();
-        }
-        assert_eq!(std::fs::read_to_string(&path).unwrap_or_default(), found);
-    }
-}
+mod tests;

@@ -5,7 +5,11 @@
 
 use crate::config::{Log, LogFormat};
 use std::io::IsTerminal;
+use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 #[derive(Debug, thiserror::Error)]
@@ -30,10 +34,41 @@ pub fn start(log: &Log) -> Result<(), TelemetryError> {
     let filter = filter(from, &text)?;
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     match log.format {
+        LogFormat::Text if is_journal() => lines.with_ansi(false).event_format(Journal).finish().try_init(),
         LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).finish().try_init(),
         LogFormat::Json => lines.json().flatten_event(true).finish().try_init(),
     }
     .map_err(TelemetryError::Twice)
+}
+
+/// systemd.exec(5): `JOURNAL_STREAM` is inherited, so it counts only if it names our standard error.
+fn is_journal() -> bool {
+    let stream = nix::sys::stat::fstat(std::io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
+    stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
+}
+
+/// Lines without a time, which the journal adds, and with the priority prefix of sd-daemon(3), for `journalctl -p`.
+struct Journal;
+
+impl<S, N> FormatEvent<S, N> for Journal
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(
+        &self,
+        context: &FmtContext<'_, S, N>,
+        mut line: Writer<'_>,
+        event: &Event<'_>,
+    ) -> std::fmt::Result {
+        line.write_str(match *event.metadata().level() {
+            Level::ERROR => "<3>",
+            Level::WARN => "<4>",
+            Level::INFO => "<6>",
+            _ => "<7>",
+        })?;
+        tracing_subscriber::fmt::format().without_time().format_event(context, line, event)
+    }
 }
 
 /// Reads a filter, for `check` as well.

@@ -25,6 +25,8 @@ pub enum TlsError {
         what: &'static str,
         source: pem::Error,
     },
+    #[error("{}: the certificate is damaged; restore it from a backup", path.display())]
+    X509 { path: PathBuf, source: x509_parser::error::X509Error },
     /// A certificate, a key and the CA do not belong together.
     #[error("{doing}")]
     Rustls { doing: &'static str, source: rustls::Error },
@@ -113,7 +115,7 @@ fn client_builder(
     Ok(builder.with_root_certificates(roots))
 }
 
-fn read_cert(path: &Path) -> Result<CertificateDer<'static>, TlsError> {
+pub(crate) fn read_cert(path: &Path) -> Result<CertificateDer<'static>, TlsError> {
     let text = files::read_text(path).map_err(TlsError::File)?;
     let not_pem = |source| TlsError::Pem { path: path.to_owned(), what: "certificate", source };
     CertificateDer::from_pem_slice(text.as_bytes()).map_err(not_pem)

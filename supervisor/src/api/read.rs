@@ -85,9 +85,11 @@ pub(super) async fn metrics(State(state): State<ApiState>) -> Result<Response, P
     let progress = &state.store.progress();
     let coverage = coverage_if_leader(&state).await?;
     let coverage = coverage.as_ref();
-    let text = state
-        .store
-        .read(|committed| state.metrics.text(Scene { state: committed, me, leader, progress, coverage }));
+    let view = &state.view.borrow().clone();
+    let members = &state.store.members().iter().map(|member| member.id).collect::<Vec<_>>();
+    let text = state.store.read(|committed| {
+        state.metrics.text(Scene { state: committed, me, leader, progress, coverage, view, members })
+    });
     let text = text.map_err(|error| Problem::broken(policies::causes(&error)))?;
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response())
 }

@@ -2,24 +2,30 @@
 //!
 //! Why it exists: one binary is all that a member needs. What it never does: hold logic; each verb calls the library.
 
-use anyhow::{Context, Result};
-use clap::{Args, Parser, Subcommand};
+use anyhow::{Context, Result, ensure};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use jiff::Timestamp;
 use policies::{MemberId, Wall};
-use std::io::Write;
+use std::io::{BufRead, IsTerminal, Read, Write};
+use std::net::Ipv6Addr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use supervisor::auth::{Role, Tokens, create_token};
 use supervisor::config::{Config, Home};
+use supervisor::expiry::Validity;
 use supervisor::init::{self, Addresses};
+use supervisor::notices::{Notice, Status, webhook};
 use supervisor::seal::Seal;
-use supervisor::{daemon, telemetry, tls};
+use supervisor::{clock, daemon, files, inspect, telemetry, tls};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+/// The directory that the systemd unit runs.
+const SERVICE_DIR: &str = "/var/lib/ha";
+
 /// Watches bare-metal servers, fences the dead and brings their instances back on spares.
 #[derive(Parser)]
-#[command(version, arg_required_else_help = true)]
+#[command(name = "ha-supervisord", version, arg_required_else_help = true)]
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
@@ -28,10 +34,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Verb {
     /// Make a new cluster: its CA, its sealing key and the directory of its first member.
-    #[command(
-        after_help = "Example:\n  ha-supervisord init --dir /var/lib/ha --id 1 --cluster prod \\\n    \
-        --member-addr 10.0.0.1:7101 --api-addr 10.0.0.1:7201 --heartbeat-addr 10.0.0.1:7301"
-    )]
+    #[command(after_help = "Example:\n  ha-supervisord init --cluster prod --host 10.0.0.1")]
     Init {
         #[command(flatten)]
         dir: Dir,
@@ -45,10 +48,7 @@ enum Verb {
         addrs: Addrs,
     },
     /// Make the bundle from which a further member joins. Run it where `init` was run.
-    #[command(
-        after_help = "Example:\n  ha-supervisord invite --dir /var/lib/ha --id 2 --member-addr 10.0.0.2:7101 \\\n    \
-        --api-addr 10.0.0.2:7201 --heartbeat-addr 10.0.0.2:7301 --out m2.bundle"
-    )]
+    #[command(after_help = "Example:\n  ha-supervisord invite --id 2 --host 10.0.0.2 --out m2.bundle")]
     Invite {
         #[command(flatten)]
         dir: Dir,
@@ -62,7 +62,7 @@ enum Verb {
         out: PathBuf,
     },
     /// Make the directory of a further member from its bundle.
-    #[command(after_help = "Example:\n  ha-supervisord join --dir /var/lib/ha --bundle m2.bundle")]
+    #[command(after_help = "Example:\n  ha-supervisord join --bundle m2.bundle")]
     Join {
         #[command(flatten)]
         dir: Dir,
@@ -83,14 +83,34 @@ enum Verb {
     /// Tokens for programs that use the API of this member.
     #[command(subcommand)]
     Token(TokenVerb),
+    /// Post failovers and problems to a chat or another HTTP receiver. Set it on every member.
+    #[command(after_help = "Example:\n  ha-supervisord webhook set < url.txt\n  ha-supervisord webhook test")]
+    Webhook {
+        #[command(flatten)]
+        dir: Dir,
+        #[command(subcommand)]
+        verb: WebhookVerb,
+    },
+    /// Print a completion script for a shell.
+    Completion { shell: clap_complete::Shell },
+    /// Write the manual pages into an existing directory.
+    Man { dir: PathBuf },
+}
+
+#[derive(Clone, Copy, Subcommand)]
+enum WebhookVerb {
+    /// Read the URL from standard input and store it. Needs no restart.
+    Set,
+    /// Send a test notice.
+    Test,
+    /// Stop sending notices.
+    Remove,
 }
 
 #[derive(Subcommand)]
 enum TokenVerb {
     /// Make a token, print it once, and keep only its hash.
-    #[command(
-        after_help = "Example:\n  ha-supervisord token create --dir /var/lib/ha --name prometheus --role reader"
-    )]
+    #[command(after_help = "Example:\n  ha-supervisord token create --name prometheus --role reader")]
     Create {
         #[command(flatten)]
         dir: Dir,
@@ -114,21 +134,24 @@ enum RoleName {
 #[derive(Args)]
 struct Dir {
     /// The member's directory.
-    #[arg(long)]
+    #[arg(long, global = true, default_value = SERVICE_DIR)]
     dir: PathBuf,
 }
 
 #[derive(Args)]
 struct Addrs {
+    /// The member's IP address or name. Sets the three addresses below, with the ports 7101, 7201 and 7301.
+    #[arg(long)]
+    host: Option<String>,
     /// host:port for the other members (TCP).
-    #[arg(long)]
-    member_addr: String,
+    #[arg(long, required_unless_present = "host")]
+    member_addr: Option<String>,
     /// host:port for the HTTPS API (TCP).
-    #[arg(long)]
-    api_addr: String,
+    #[arg(long, required_unless_present = "host")]
+    api_addr: Option<String>,
     /// host:port for heartbeats (UDP).
-    #[arg(long)]
-    heartbeat_addr: String,
+    #[arg(long, required_unless_present = "host")]
+    heartbeat_addr: Option<String>,
     /// The failure domain that the member stands in (a site, a room, a rack).
     #[arg(long, default_value = "default")]
     domain: String,
@@ -136,8 +159,15 @@ struct Addrs {
 
 impl From<Addrs> for Addresses {
     fn from(addrs: Addrs) -> Self {
-        let Addrs { member_addr, api_addr, heartbeat_addr, domain } = addrs;
-        Addresses { member: member_addr, api: api_addr, heartbeat: heartbeat_addr, domain }
+        let host = addrs.host.unwrap_or_default();
+        let host = if host.parse::<Ipv6Addr>().is_ok() { format!("[{host}]") } else { host };
+        let or_port = |given: Option<String>, port: u16| given.unwrap_or_else(|| format!("{host}:{port}"));
+        Addresses {
+            member: or_port(addrs.member_addr, 7101),
+            api: or_port(addrs.api_addr, 7201),
+            heartbeat: or_port(addrs.heartbeat_addr, 7301),
+            domain: addrs.domain,
+        }
     }
 }
 
@@ -165,36 +195,36 @@ fn carry_out(verb: Verb) -> Result<()> {
                 "hactl member add {id} --member-addr {} --api-addr {}",
                 addresses.member, addresses.api
             );
-            init::invite(&Home::new(dir.dir), MemberId(id), addresses, &out, Timestamp::now())?;
+            let home = Home::new(dir.dir);
+            init::invite(&home, MemberId(id), addresses, &out, Timestamp::now())?;
+            let new = if home == Home::new(SERVICE_DIR) { home } else { Home::new("DIR") };
+            let (out, dir, start) = (out.display(), new.dir().display(), start_command(&new));
             say(&format!(
-                "Wrote {}; it holds keys. On the new member:\n  ha-supervisord join --dir DIR --bundle {}\n  \
-                 ha-supervisord run --dir DIR\nthen, anywhere:\n  {add}\n",
-                out.display(),
-                out.display()
+                "Wrote {out}; it holds keys. On the new member:\n  ha-supervisord join --dir {dir} --bundle {out}\n  \
+                 {start}\nthen, here:\n  {add}\n"
             ))
         }
         Verb::Join { dir, bundle } => {
             let home = Home::new(dir.dir);
             let config = init::join(&home, &bundle)?;
             say(&format!(
-                "Made {} for member {} of {}. Delete {}; then:\n  ha-supervisord run --dir {}\n",
+                "Made {} for member {} of {}. Delete {}; then:\n  {}\n",
                 home.dir().display(),
                 config.member.id,
                 config.cluster.name,
                 bundle.display(),
-                home.dir().display()
+                start_command(&home)
             ))
         }
-        Verb::Check { dir } => {
-            let home = Home::new(dir.dir);
-            let config = check(&home)?;
-            say(&format!(
-                "{}: member {} of {}: good\n",
-                home.config().display(),
-                config.member.id,
-                config.cluster.name
-            ))
+        Verb::Check { dir } => check(&Home::new(dir.dir)),
+        Verb::Webhook { dir, verb } => manage_webhook(&Home::new(dir.dir), verb),
+        Verb::Completion { shell } => {
+            let mut script = vec![];
+            clap_complete::generate(shell, &mut Cli::command(), "ha-supervisord", &mut script);
+            say(&String::from_utf8_lossy(&script))
         }
+        Verb::Man { dir } => clap_mangen::generate_to(Cli::command(), &dir)
+            .with_context(|| format!("write manual pages into {}", dir.display())),
         Verb::Run { dir } => run(&Home::new(dir.dir)),
         Verb::Token(TokenVerb::Create { dir, name, role }) => {
             let role = match role {
@@ -213,9 +243,64 @@ fn carry_out(verb: Verb) -> Result<()> {
     }
 }
 
-/// Everything that can be known to be wrong before anything runs.
-fn check(home: &Home) -> Result<Config> {
-    let config = Config::load(home)?;
+fn manage_webhook(home: &Home, verb: WebhookVerb) -> Result<()> {
+    let config = configuration(home)?;
+    match verb {
+        WebhookVerb::Set => {
+            if std::io::stdin().is_terminal() {
+                say("Paste the webhook's URL and press Enter:\n")?;
+            }
+            let (mut url, mut input) = (String::new(), std::io::stdin().lock().take(webhook::URL_BYTES_MAX));
+            input.read_line(&mut url).context("read the URL from standard input")?;
+            webhook::set(home, &url)?;
+            say(
+                "Webhook set. Try it with `ha-supervisord webhook test`, and set it on the other members too.\n",
+            )
+        }
+        WebhookVerb::Test => {
+            let (about, text) =
+                (format!("member/{}", config.me()), format!("test notice from member {}", config.me()));
+            let notice = Notice { name: "HaTest", status: Status::Event, about, at: clock::wall(), text };
+            runtime()?.block_on(webhook::send(home, &config, &[notice]))?;
+            say("The webhook accepted a test notice.\n")
+        }
+        WebhookVerb::Remove => {
+            files::remove(&home.webhook())?;
+            say("Webhook removed from this member.\n")
+        }
+    }
+}
+
+fn check(home: &Home) -> Result<()> {
+    let now = clock::wall();
+    let warn = |warning: &String| writeln!(std::io::stderr(), "warning: {warning}");
+    let warnings = inspect::warnings(home, now);
+    warnings.iter().try_for_each(warn)?;
+    let config = load(home)?;
+    let certificates = Validity::of_member(home)?;
+    let dates: Vec<String> = certificates.iter().filter_map(|it| it.warning(now)).collect();
+    dates.iter().try_for_each(warn)?;
+    ensure!(!certificates.iter().any(|it| it.has_expired(now)), "a certificate has expired; renew it");
+    let verdict = if warnings.is_empty() && dates.is_empty() { "good" } else { "see the warnings" };
+    say(&format!(
+        "{}: member {} of {}: {verdict}\n",
+        home.config().display(),
+        config.member.id,
+        config.cluster.name
+    ))
+}
+
+fn configuration(home: &Home) -> Result<Config> {
+    let dir = home.dir().display();
+    let exists =
+        home.config().try_exists().with_context(|| format!("cannot enter {dir}; run this as root"))?;
+    ensure!(exists, "{dir} has no config.toml; run `ha-supervisord init` or `join` first, or give --dir");
+    Ok(Config::load(home)?)
+}
+
+/// Reads all that a member needs to start. The dates of certificates do not count: the clock may not be set yet.
+fn load(home: &Home) -> Result<Config> {
+    let config = configuration(home)?;
     telemetry::filter("log.filter", &config.log.filter)?;
     let credentials = tls::Credentials::of_member(home)?;
     credentials.member_server()?;
@@ -225,12 +310,19 @@ fn check(home: &Home) -> Result<Config> {
     Ok(config)
 }
 
+fn runtime() -> Result<tokio::runtime::Runtime> {
+    tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the async runtime")
+}
+
 fn run(home: &Home) -> Result<()> {
-    let config = check(home)?;
+    let warnings = inspect::warnings(home, clock::wall());
+    // They may explain why it cannot start.
+    let config = load(home).map_err(|error| warnings.iter().cloned().fold(error, anyhow::Error::context))?;
     telemetry::start(&config.log)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime.context("start the async runtime")?;
-    runtime.block_on(async {
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    runtime()?.block_on(async {
         let (stopper, stop) = watch::channel(false);
         let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
         let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
@@ -249,13 +341,20 @@ fn run(home: &Home) -> Result<()> {
     })
 }
 
+fn start_command(home: &Home) -> String {
+    match *home == Home::new(SERVICE_DIR) {
+        true => "systemctl enable --now ha-supervisord".to_owned(),
+        false => format!("ha-supervisord run --dir {}", home.dir().display()),
+    }
+}
+
 fn after_init(home: &Home, config: &Config) -> String {
-    let dir = home.dir().display();
+    let (dir, start) = (home.dir().display(), start_command(home));
     format!(
         "Made cluster {} and member {} in {dir}.\n\
-         Keep a copy of {} off line: who has it can make members and operators.\n\n\
-         Next:\n  ha-supervisord run --dir {dir}\n  export HACTL_CONFIG={}\n  hactl status\n  \
-         ha-supervisord invite --dir {dir} --id 2 ... --out m2.bundle    (for each further member; 3 or 5 in all)\n",
+         Keep a copy of {} offline: whoever has it can create members and operators.\n\n\
+         Next:\n  {start}\n  export HACTL_CONFIG={}\n  hactl status\n  \
+         ha-supervisord invite --dir {dir} --id 2 --host ADDRESS --out m2.bundle    (for each further member; 3 or 5 in all)\n",
         config.cluster.name,
         config.member.id,
         home.ca_key().display(),
@@ -270,7 +369,6 @@ fn say(text: &str) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_command_line_contradicts_itself_nowhere() {

@@ -20,7 +20,7 @@ impl Detection {
             )?,
             unjudged: gauges(
                 "ha_node_unjudged",
-                "1 if members miss the node and reach no verdict, and why; told by the leader.",
+                "1 if members miss the node and reach no verdict, and why; reported by the leader.",
             )?,
         })
     }

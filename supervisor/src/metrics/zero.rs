@@ -71,7 +71,9 @@ mod tests {
     #[test]
     fn counters_of_events_exist_at_zero_before_the_first_one() {
         let mut state = ClusterState::default();
-        let command = Command::Describe(Box::new(toml::from_str("[[node]]\nname = 'n1'").unwrap()));
+        let command = Command::Describe(Box::new(
+            toml::from_str("[[node]]\nname = 'n1'\n[[node]]\nname = 'n2'").unwrap(),
+        ));
         state.apply(LogIndex(1), &Proposal { at: Wall(0), by: "test".into(), command }).unwrap();
         let before = text(&Metrics::new("demo", MemberId(1)).unwrap(), &state);
         let after = everything();

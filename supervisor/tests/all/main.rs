@@ -14,6 +14,7 @@ mod daemon;
 mod initiators;
 mod real {
     mod agents;
+    mod command_line;
     mod firmware;
     mod probes;
 }

@@ -1,0 +1,51 @@
+//! When the certificates in a member's directory are valid.
+
+use crate::config::Home;
+use crate::time::utc;
+use crate::tls::{self, TlsError};
+use policies::{Millis, Wall};
+
+/// Time enough to schedule a restart of every member. `HaCertificateExpiring` in docs/alerts.yml uses the same.
+const WARN_BEFORE: Millis = Millis(30 * 86_400_000);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Validity {
+    /// `ca`, `member` or `admin`: the file's name without `.pem`.
+    pub name: &'static str,
+    pub from: Wall,
+    pub until: Wall,
+}
+
+impl Validity {
+    /// Of the two certificates that the member itself uses.
+    pub fn of_member(home: &Home) -> Result<[Validity; 2], TlsError> {
+        Ok([Validity::read(home, "ca")?, Validity::read(home, "member")?])
+    }
+
+    pub fn read(home: &Home, name: &'static str) -> Result<Validity, TlsError> {
+        let path = home.dir().join(format!("{name}.pem"));
+        let der = tls::read_cert(&path)?;
+        let (_, cert) = x509_parser::parse_x509_certificate(&der)
+            .map_err(|error| TlsError::X509 { path, source: error.into() })?;
+        let [from, until] = [cert.validity().not_before, cert.validity().not_after]
+            .map(|time| Wall(time.timestamp().max(0).unsigned_abs().saturating_mul(1000)));
+        Ok(Validity { name, from, until })
+    }
+
+    pub fn has_expired(&self, now: Wall) -> bool {
+        now > self.until
+    }
+
+    /// What an operator should know at this time, with the next step.
+    pub fn warning(&self, now: Wall) -> Option<String> {
+        let (name, until) = (self.name, utc(self.until));
+        let renew = "renew it (docs/install.md, \"Certificates\")";
+        if now < self.from {
+            Some(format!("{name}.pem is not valid before {}; check this machine's clock", utc(self.from)))
+        } else if self.has_expired(now) {
+            Some(format!("{name}.pem expired on {until}; if this machine's clock is right, {renew}"))
+        } else {
+            (self.until.since(now) < WARN_BEFORE).then(|| format!("{name}.pem expires on {until}; {renew}"))
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Metrics of members, agents, certificates and placements: what the alerts and the dashboard need beside the counters.
+
+use super::{MetricsError, Scene, add};
+use crate::expiry::Validity;
+use policies::{Cause, ClusterState, MemberId, NodeId, NodeState, REPORT_AGE_MAX, Sight, View, Wall};
+use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use std::collections::BTreeSet;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Health {
+    certificates: IntGaugeVec,
+    notices: IntCounterVec,
+}
+
+impl Health {
+    pub(super) fn new(r: &Registry) -> Result<Self, MetricsError> {
+        let help = "When a certificate that this member read at its start expires.";
+        let certificates = gauges(r, "ha_certificate_expiry_timestamp_seconds", help, &["certificate"])?;
+        let notices = Opts::new("ha_webhook_notices_total", "Notices for the webhook: `sent` or `lost`.");
+        let notices = add(r, IntCounterVec::new(notices, &["result"]))?;
+        for result in ["sent", "lost"] {
+            notices.with_label_values(&[result]);
+        }
+        Ok(Health { certificates, notices })
+    }
+
+    pub(crate) fn certificates(&self, certificates: &[Validity]) {
+        for certificate in certificates {
+            self.certificates.with_label_values(&[certificate.name]).set(timestamp(certificate.until));
+        }
+    }
+
+    pub(crate) fn notices(&self, result: &str, count: usize) {
+        self.notices.with_label_values(&[result]).inc_by(count as u64);
+    }
+}
+
+pub(super) fn describe(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsError> {
+    let Scene { state, view, me, .. } = scene;
+    let up =
+        gauges(r, "ha_member_up", "1 if the leader hears the member; reported by the leader.", &["member"])?;
+    for id in scene.members.iter().filter(|_| scene.leader == Some(me)) {
+        up.with_label_values(&[&id.0.to_string()]).set(i64::from(is_up(view, *id)));
+    }
+    let help =
+        "1 if this member gets no heartbeats from an active node; absent during maintenance and failover.";
+    let silent = gauges(r, "ha_agent_silent", help, &["node"])?;
+    for node in expected_agents(state) {
+        silent.with_label_values(&[node.as_str()]).set(i64::from(is_silent(view, node, me)));
+    }
+    // Not `instance`: Prometheus puts the scraped address into that label.
+    let placed = gauges(
+        r,
+        "ha_instance_info",
+        "1; where the instance `name` runs, and its policy.",
+        &["name", "node", "policy"],
+    )?;
+    for (name, record) in &state.instances {
+        placed.with_label_values(&[name.as_str(), record.node.as_str(), record.policy.as_str()]).set(1);
+    }
+    let help = "When the last failover from the node began; `trigger` is `failure` or `operator`.";
+    let began = gauges(r, "ha_failover_start_timestamp_seconds", help, &["node", "trigger"])?;
+    for plan in state.plans.values() {
+        let trigger = if plan.decision.cause == Cause::Ordered { "operator" } else { "failure" };
+        began.with_label_values(&[plan.decision.from.as_str(), trigger]).set(timestamp(plan.at));
+    }
+    if let Some(bytes) = resident_bytes() {
+        add(r, IntGauge::new("ha_resident_memory_bytes", "Memory that this member's process holds."))?
+            .set(bytes);
+    }
+    Ok(())
+}
+
+pub(crate) fn is_up(view: &View, member: MemberId) -> bool {
+    member == view.member || view.members.get(&member).is_some_and(|it| it.report_age <= REPORT_AGE_MAX)
+}
+
+/// The nodes that should be sending heartbeats. A spare is active while it still boots.
+pub(crate) fn expected_agents(state: &ClusterState) -> impl Iterator<Item = &NodeId> {
+    let moving: BTreeSet<_> = state.running().filter_map(|plan| plan.decision.instance.as_ref()).collect();
+    state.nodes.iter().filter_map(move |(name, record)| {
+        let runs = matches!(&record.state, NodeState::Active { instance } if !moving.contains(instance));
+        (runs && record.node.agent_key.is_some() && record.maintenance.is_none()).then_some(name)
+    })
+}
+
+pub(crate) fn is_silent(view: &View, node: &NodeId, member: MemberId) -> bool {
+    match view.nodes.get(node).and_then(|node| node.sights.get(&member)) {
+        Some(Sight::Silent { .. } | Sight::Gasped(_)) => true,
+        Some(Sight::Alive { .. }) | None => false,
+    }
+}
+
+/// `None` where /proc is not mounted.
+fn resident_bytes() -> Option<i64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.strip_suffix("kB"))?;
+    kib.trim().parse::<i64>().ok()?.checked_mul(1024)
+}
+
+fn gauges(r: &Registry, name: &str, help: &str, labels: &[&str]) -> Result<IntGaugeVec, MetricsError> {
+    add(r, IntGaugeVec::new(Opts::new(name, help), labels))
+}
+
+fn timestamp(at: Wall) -> i64 {
+    i64::try_from(at.0 / 1000).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,197 @@
+//! The metrics, and the pages, alerts and dashboard that name them.
+
+use super::*;
+use crate::expiry::Validity;
+use crate::story::{calm, mid_failover};
+use policies::*;
+
+pub(super) fn text(metrics: &Metrics, state: &ClusterState) -> String {
+    let replicated = [(MemberId(2), LogIndex(7))].into();
+    let progress = Progress { last: Some(LogIndex(9)), replicated, ..Progress::default() };
+    let leader = Some(MemberId(1));
+    let losses =
+        [("rack/r1".to_owned(), Loss { spares: [("web".parse().unwrap(), None)].into(), ..Loss::default() })];
+    let findings = vec![FenceFinding::blocking(FenceFault::Password, "no")];
+    let levels = [DeviceCheck { findings, ..DeviceCheck::default() }].into();
+    let fences = [("n1".parse().unwrap(), FenceReadiness { levels, ..FenceReadiness::default() })].into();
+    let coverage = &Coverage { losses: losses.into(), fences, ..Coverage::default() };
+    let (me, progress) = (MemberId(1), &progress);
+    let (view, members) = (&mid_failover().view, &[1, 2, 3].map(MemberId));
+    metrics.text(Scene { view, members, state, me, leader, progress, coverage: Some(coverage) }).unwrap()
+}
+
+#[test]
+fn an_empty_cluster_shows_its_gauges() {
+    let metrics = Metrics::new("demo", MemberId(1)).unwrap();
+    let text = text(&metrics, &ClusterState::default());
+    for line in [
+        "ha_armed 0",
+        "ha_nodes_unfenceable 1",
+        "ha_node_fence_fault{fault=\"password\",impact=\"unfenceable\",node=\"n1\"} 1",
+        "ha_raft_behind_entries{member=\"2\"} 2",
+        "ha_raft_is_leader 1",
+        "ha_nodes{state=\"spare\"} 0",
+        "ha_failover_in_progress 0",
+        "ha_instances_uncovered 0",
+        "ha_losses_uncovered{kind=\"rack\"} 1",
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
+    }
+    assert!(text.contains("ha_build_info{cluster=\"demo\",member=\"1\",version="));
+}
+
+#[test]
+fn what_happened_is_counted_by_its_words() {
+    let metrics = Metrics::new("demo", MemberId(1)).unwrap();
+    let node: NodeId = "n1".parse().unwrap();
+    let done = Outcome::Done(Seen::On);
+    metrics.effect(&Action::PowerOn { node: node.clone() }, &done, Millis(300));
+    metrics.heartbeats([("accepted", 5)]);
+    metrics.heartbeats([("accepted", 7)]);
+    metrics.answered("GET", "/v1/nodes/{name}", 200, Duration::from_millis(2));
+    let step = Step::Withhold { node, why: Waiting::FencesInFlight { now: 1, max: 1 } };
+    let command = Command::Lead { leader: LeaderEpoch(1), step };
+    metrics.applied(&Proposal { at: Wall(0), by: "member/m1".into(), command }, &ClusterState::default());
+    let text = text(&metrics, &ClusterState::default());
+    for line in [
+        "ha_effects_total{action=\"power_on\",result=\"done\"} 1",
+        "ha_effect_duration_seconds_bucket{action=\"power_on\",le=\"0.5\"} 1",
+        "ha_heartbeats_total{result=\"accepted\"} 7",
+        "ha_guard_blocks_total{guard=\"fences_in_flight\"} 1",
+        "ha_decisions_total{decision=\"withheld\"} 1",
+        "ha_api_requests_total{code=\"200\",method=\"GET\",route=\"/v1/nodes/{name}\"} 1",
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
+    }
+}
+
+#[test]
+fn every_name_follows_the_conventions() {
+    let metrics = Metrics::new("demo", MemberId(1)).unwrap();
+    metrics.proposed("applied", Duration::from_millis(1));
+    metrics.heartbeats([("accepted", 1)]);
+    for line in text(&metrics, &ClusterState::default()).lines().filter(|line| line.starts_with("# TYPE ")) {
+        let words: Vec<&str> = line.split(' ').collect();
+        let (name, kind) = (words[2], words[3]);
+        assert!(name.starts_with("ha_"), "{name}");
+        assert_eq!(kind == "counter", name.ends_with("_total"), "{name}");
+        assert_eq!(kind == "histogram", name.ends_with("_duration_seconds"), "{name}");
+    }
+}
+
+/// Every family once, so that each shows its labels.
+pub(super) fn everything() -> String {
+    let metrics = Metrics::new("demo", MemberId(1)).unwrap();
+    let mut state = ClusterState::default();
+    let node: Node = toml::from_str("name = \"n1\"\ncapabilities = { cpus = 64 }").unwrap();
+    let documents = Documents { nodes: vec![node], ..Documents::default() };
+    let n1: NodeId = "n1".parse().unwrap();
+    let maintain = Command::Maintain { node: n1.clone(), reason: Some("fans".into()), until: None };
+    let took_over = Command::TookOver { member: MemberId(1), boot: BootId(1) };
+    let lead = |step| Command::Lead { leader: LeaderEpoch(3), step };
+    let verdict = Verdict::Failed(Cause::Silent);
+    let judge = lead(Step::Judge { node: n1.clone(), verdict, evidence: Evidence::default() });
+    let withhold = lead(Step::Withhold { node: n1.clone(), why: Waiting::NothingToMove });
+    let found = Box::new(Capabilities { cpus: Some(32), ..Capabilities::default() });
+    let discover = lead(Step::Discover { node: n1.clone(), found });
+    let describe = Command::Describe(Box::new(documents));
+    let commands = [describe, maintain, took_over, judge, withhold, discover];
+    for (index, command) in (1..).zip(commands) {
+        let proposal = Proposal { at: Wall(0), by: "test".into(), command };
+        state.apply(LogIndex(index), &proposal).unwrap();
+        metrics.applied(&proposal, &state);
+    }
+    let stage = DrillStage::Ended { result: DrillResult::Passed(String::new()), at: Wall(0) };
+    let drill = Drill { id: LogIndex(7), order: Order::default(), start_max: Millis(0), stage };
+    state.nodes.get_mut(&n1).unwrap().drill = Some(Box::new(drill));
+    metrics.effect(&Action::PowerOn { node: n1 }, &Outcome::Done(Seen::On), Millis(300));
+    metrics.heartbeats([("accepted", 1)]);
+    metrics.answers([("sent", 1)]);
+    metrics.detection.show(&detection::tests::view());
+    metrics.flight(&TapeState::default());
+    metrics.drift([(&"gone".parse().unwrap(), 7)]);
+    metrics.drift([(&"cloud".parse().unwrap(), 2)]);
+    metrics.proposed("applied", Duration::from_millis(1));
+    metrics.answered("GET", "/v1/status", 200, Duration::from_millis(2));
+    metrics.failovers.with_label_values(&["done"]).inc();
+    metrics.cut_again.with_label_values(&["n1"]).inc();
+    metrics.phase_seconds.with_label_values(&["fencing"]).observe(1.0);
+    metrics.health.certificates(&[Validity { name: "ca", from: Wall(0), until: Wall(0) }]);
+    let (mut calm, failing) = (calm().state, mid_failover().state);
+    state.nodes.insert("n2".parse().unwrap(), calm.nodes.pop_first().unwrap().1);
+    (state.instances, state.plans) = (calm.instances, failing.plans);
+    state.plans.values_mut().for_each(|plan| plan.phase = Phase::Done);
+    text(&metrics, &state)
+}
+
+#[test]
+fn members_agents_placements_and_failovers_are_shown() {
+    let metrics = Metrics::new("demo", MemberId(1)).unwrap();
+    let text = text(&metrics, &calm().state) + &text(&metrics, &mid_failover().state);
+    for line in [
+        r#"ha_member_up{member="2"} 1"#,
+        r#"ha_member_up{member="3"} 0"#,
+        r#"ha_agent_silent{node="n1"} 1"#,
+        r#"ha_instance_info{name="web",node="n1",policy="quick"} 1"#,
+        r#"ha_failover_start_timestamp_seconds{node="n1",trigger="failure"} 1795411260"#,
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
+    }
+}
+
+#[test]
+fn a_restart_does_not_count_old_entries_again() {
+    let metrics = Metrics::new("demo", MemberId(1)).unwrap().counting_after(LogIndex(7));
+    let command =
+        Command::Lead { leader: LeaderEpoch(1), step: Step::CutAgain { node: "n1".parse().unwrap() } };
+    let (proposal, mut state) = (Proposal { at: Wall(0), by: "test".into(), command }, calm().state);
+    for index in 6..=8 {
+        state.applied = LogIndex(index);
+        metrics.applied(&proposal, &state);
+    }
+    assert_eq!(metrics.cut_again.with_label_values(&["n1"]).get(), 1);
+}
+
+#[test]
+fn alerts_and_dashboard_ask_for_metrics_that_exist() {
+    let text = everything();
+    let rules =
+        concat!(include_str!("../../../docs/alerts.yml"), include_str!("../../../docs/dashboard.json"));
+    let words = rules.lines().filter(|line| line.contains("expr"));
+    let words = words.flat_map(|line| line.split(|c: char| c != '_' && !c.is_ascii_alphanumeric()));
+    let names: Vec<&str> = words.filter(|word| word.starts_with("ha_")).collect();
+    assert!(names.len() >= 8, "{names:?}");
+    for name in names {
+        assert!(text.lines().any(|line| line.split([' ', '{']).next() == Some(name)), "{name}");
+    }
+}
+
+#[test]
+fn the_table_in_the_documentation_is_the_table_in_the_program() {
+    let text = everything();
+    let mut found = String::from(
+        "# Metrics\n\nServed at `/metrics` of each member to callers with the role `reader`; \
+         [monitoring.md](monitoring.md) shows how to scrape.\nWritten by `UPDATE_EXPECT=1 cargo test -p supervisor metrics`; \
+         do not edit.\n\n| name | kind | labels | meaning |\n| --- | --- | --- | --- |\n",
+    );
+    for line in text.lines() {
+        let Some((name, help)) = line.strip_prefix("# HELP ").and_then(|rest| rest.split_once(' ')) else {
+            continue;
+        };
+        let kind = text.lines().find_map(|line| line.strip_prefix(&format!("# TYPE {name} "))).unwrap();
+        let is_its = |line: &&str| line.starts_with(name) && !line.starts_with('#');
+        let sample = text.lines().find(is_its).unwrap();
+        let labels = sample
+            .split_once('{')
+            .and_then(|(_, rest)| rest.rsplit_once('}'))
+            .map_or("", |(labels, _)| labels);
+        let labels = labels.split("\",").filter_map(|label| label.split_once('=')).map(|(label, _)| label);
+        let labels: Vec<&str> = labels.filter(|label| *label != "le").collect();
+        found.push_str(&format!("| `{name}` | {kind} | {} | {help} |\n", labels.join(", ")));
+    }
+    let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/METRICS.md");
+    if std::env::var_os("UPDATE_EXPECT").is_some() {
+        std::fs::write(&path, &found).unwrap();
+    }
+    assert_eq!(std::fs::read_to_string(&path).unwrap_or_default(), found);
+}

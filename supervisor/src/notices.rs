@@ -1,0 +1,109 @@
+//! Tells people about failovers and lasting problems: in the log, and through a webhook if one is set.
+//!
+//! It runs beside the loop and only reads, so a slow receiver delays no failover. Notices hold names and our own
+//! words, never text from a device: chat services would interpret it.
+
+mod phases;
+mod problems;
+pub mod webhook;
+
+use crate::api::ApiState;
+use crate::clock;
+use crate::config::Home;
+use crate::expiry::Validity;
+use phases::Phases;
+use policies::{Coverage, InstanceId, MemberId, Wall};
+use problems::Problems;
+use serde::Serialize;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::task::JoinError;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+/// How late a notice can be. No phase is missed, because a plan records all that it entered.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Coverage costs a copy of the state and a placement of every instance.
+const COVERAGE_EVERY: Duration = Duration::from_secs(60);
+/// Notices that wait for the webhook. Further ones are only logged.
+const QUEUE_MAX: usize = 1024;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Notice {
+    /// For a problem, the name of the same alert in docs/alerts.yml.
+    pub name: &'static str,
+    pub status: Status,
+    /// `node/db-1`, `failover/f12`, `member/m2`, `cluster`.
+    pub about: String,
+    pub at: Wall,
+    pub text: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Status {
+    Event,
+    Firing,
+    Resolved,
+}
+
+/// Runs until it is dropped, or returns the panic of one of its tasks.
+pub(crate) async fn run(home: Home, member: ApiState, certificates: Vec<Validity>) -> Result<(), JoinError> {
+    let (queue, waiting) = mpsc::channel(QUEUE_MAX);
+    tokio::select! {
+        ended = watch(&member, &certificates, &queue) => ended,
+        () = webhook::deliver(&home, &member.config, &member.metrics, waiting) => Ok(()),
+    }
+}
+
+async fn watch(
+    member: &ApiState,
+    certificates: &[Validity],
+    queue: &mpsc::Sender<Notice>,
+) -> Result<(), JoinError> {
+    let ApiState { store, metrics, .. } = member;
+    let mut phases = store.read(Phases::after);
+    let (mut own, mut cluster) = (Problems::default(), Problems::default());
+    let (mut uncovered, mut covered_at) = (vec![], Instant::now());
+    let mut tick = interval(LOOK_EVERY);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tick.tick().await;
+        let (view, now) = (member.view.borrow().clone(), clock::now());
+        let members: Vec<MemberId> = store.members().iter().map(|member| member.id).collect();
+        let mut notices = vec![];
+        for entered in store.read(|state| phases.news(state)) {
+            tracing::info!(failover = %entered.plan, phase = %entered.phase, "{}", entered.text);
+            notices.extend(entered.notice().filter(|_| store.is_leader()));
+        }
+        let is_leaderless = members.contains(&store.me()) && store.leader().is_none();
+        let mut changes =
+            own.changes(problems::of_member(store.me(), is_leaderless, certificates, now.wall), now);
+        if view.leads.is_some() {
+            if covered_at.elapsed() >= COVERAGE_EVERY {
+                (uncovered, covered_at) = (find_uncovered(member).await?, Instant::now());
+            }
+            let found = store.read(|state| problems::of_cluster(state, &view, &members, &uncovered));
+            changes.extend(cluster.changes(found, now));
+        } else {
+            // They are not resolved: the next leader reports them.
+            cluster = Problems::default();
+        }
+        for change in &changes {
+            match change.status {
+                Status::Firing => tracing::warn!(alert = change.name, "{}", change.text),
+                Status::Event | Status::Resolved => tracing::info!(alert = change.name, "{}", change.text),
+            }
+        }
+        let lost = notices.into_iter().chain(changes).filter_map(|it| queue.try_send(it).err()).count();
+        if lost > 0 {
+            tracing::warn!(lost, "too many notices for the webhook; read them in this log");
+            metrics.health.notices("lost", lost);
+        }
+    }
+}
+
+async fn find_uncovered(member: &ApiState) -> Result<Vec<InstanceId>, JoinError> {
+    let (state, view) = (member.store.read(Clone::clone), member.view.borrow().clone());
+    let find = move || Coverage::of(&state, &view).uncovered().map(|(name, _)| name.clone()).collect();
+    tokio::task::spawn_blocking(find).await
+}

@@ -1,0 +1,91 @@
+//! One sentence for each phase that a failover enters.
+
+use super::{Notice, Status};
+use crate::time::length;
+use policies::{ClusterState, Phase, Plan, PlanId, Wall};
+use std::collections::BTreeMap;
+
+/// How many phases of each failover have been reported.
+#[derive(Default)]
+pub(super) struct Phases(BTreeMap<PlanId, usize>);
+
+pub(super) struct Entered {
+    pub(super) plan: PlanId,
+    pub(super) phase: Phase,
+    pub(super) text: String,
+    at: Wall,
+}
+
+impl Phases {
+    /// Skips what this state holds, so that a restart does not report old failovers again.
+    pub(super) fn after(state: &ClusterState) -> Phases {
+        Phases(state.plans.values().map(|plan| (plan.id, plan.entered.len())).collect())
+    }
+
+    pub(super) fn news(&mut self, state: &ClusterState) -> Vec<Entered> {
+        let reported = std::mem::replace(self, Phases::after(state)).0;
+        let mut news = vec![];
+        for plan in state.plans.values() {
+            for &(phase, at) in plan.entered.iter().skip(reported.get(&plan.id).copied().unwrap_or(0)) {
+                let text = format!("failover {}: {}", plan.id, sentence(plan, phase, at));
+                news.push(Entered { plan: plan.id, phase, text, at });
+            }
+        }
+        news
+    }
+}
+
+impl Entered {
+    /// Only the start and the end are worth a message.
+    pub(super) fn notice(self) -> Option<Notice> {
+        let name = match self.phase {
+            Phase::Reserved => "HaFailoverStarted",
+            Phase::Done => "HaFailoverDone",
+            Phase::Replaced => "HaFailoverReplaced",
+            Phase::Cancelled => "HaFailoverCancelled",
+            Phase::Stopping | Phase::Fencing | Phase::Moving | Phase::Starting => return None,
+        };
+        let about = format!("failover/{}", self.plan);
+        Some(Notice { name, status: Status::Event, about, at: self.at, text: self.text })
+    }
+}
+
+fn sentence(plan: &Plan, phase: Phase, at: Wall) -> String {
+    let (from, cause, took) = (&plan.decision.from, &plan.decision.cause, length(at.since(plan.at)));
+    match (phase, plan.decision.instance.as_ref().zip(plan.decision.spare.as_ref())) {
+        (Phase::Reserved, Some((instance, spare))) => {
+            format!("{instance} will move from {from} to {spare} ({cause})")
+        }
+        (Phase::Reserved, None) => format!("{from} will be fenced ({cause})"),
+        (Phase::Stopping, _) => format!("shutting down {from}"),
+        (Phase::Fencing, _) => format!("fencing {from}"),
+        (Phase::Moving, Some((instance, spare))) => {
+            format!("{from} is fenced after {took}; moving {instance} to {spare}")
+        }
+        (Phase::Starting, Some((instance, spare))) => format!("starting {instance} on {spare}"),
+        (Phase::Done, Some((instance, spare))) => format!("{instance} runs on {spare} after {took}"),
+        (Phase::Moving | Phase::Starting | Phase::Done, None) => format!("{from} is fenced after {took}"),
+        (Phase::Replaced, _) => format!("given up after {took}; another failover takes over"),
+        (Phase::Cancelled, _) => format!("cancelled; {from} was not fenced"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_phase_is_reported_once_and_not_again_after_a_restart() {
+        let mut state = crate::story::mid_failover().state;
+        let (mut phases, mut restarted) = (Phases::default(), Phases::after(&state));
+        let names = |news: Vec<Entered>| news.iter().map(|it| it.phase).collect::<Vec<_>>();
+        assert_eq!(names(phases.news(&state)), [Phase::Reserved, Phase::Fencing]);
+        assert_eq!(names(phases.news(&state)), []);
+        let plan = state.plans.values_mut().next().unwrap();
+        let (rest, at) = ([Phase::Moving, Phase::Starting, Phase::Done], Wall(plan.at.0 + 2000));
+        plan.entered.extend(rest.map(|phase| (phase, at)));
+        assert_eq!(names(restarted.news(&state)), rest);
+        let sent: Vec<_> = phases.news(&state).into_iter().filter_map(|it| Some(it.notice()?.text)).collect();
+        assert_eq!(sent, ["failover f9: web runs on n2 after 2s"]);
+    }
+}
