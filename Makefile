@@ -112,3 +112,16 @@ HOST = $(shell rustc -vV | sed -n 's/^host: //p')
 agent-static: ## ha-agent as one static file for any Linux of this architecture
 	RUSTFLAGS='-C target-feature=+crt-static' $(CARGO) build --release --package ha-agent --target $(HOST)
 	ldd target/$(HOST)/release/ha-agent 2>&1 | grep -q 'statically linked'
+
+.PHONY: packages test-packages
+SHIPPED = --release --locked --bins --package supervisor --package hactl --package ha-agent --package provisioning
+packages: ## .deb, .rpm and a static tar archive in target/packages (PROGRAMS=DIR: pack those, build nothing; docs/install.md)
+ifndef PROGRAMS
+	$(CARGO) build $(SHIPPED)
+	RUSTFLAGS='-C target-feature=+crt-static' $(CARGO) build $(SHIPPED) --target $(HOST)
+endif
+	@rm -f target/packages/ha-*.deb target/packages/ha-*.rpm target/packages/ha-*.tar.gz
+	@supervisor/packaging/build "$(or $(PROGRAMS),target/release)" "$(or $(PROGRAMS),target/$(HOST)/release)" target/packages
+
+test-packages: $(if $(PROGRAMS),,programs) ## Play the guide with the packages under systemd, then alerts, upgrade and removal (root; PROGRAMS=DIR)
+	@chaos-tests/packages/test "$(or $(PROGRAMS),target/debug)"

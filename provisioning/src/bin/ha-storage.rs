@@ -12,6 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Gives volumes of this host's tgt to one initiator at a time, as the members of the cluster say.
 #[derive(Parser)]
 #[command(
+    name = "ha-storage",
     version,
     after_help = "Example of /etc/ha-storage.toml:\n
   listen = \"10.78.0.1:7400\"

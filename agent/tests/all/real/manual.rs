@@ -13,7 +13,8 @@ fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
 
 /// Checks the file that the guide writes for the unit, plus `more`, with the key where systemd puts it.
 fn check(more: &str) -> Output {
-    let config = between(GUIDE, &format!("# cat {}\n", between(UNIT, "run --config ", "\n")), "db-1#");
+    let config = between(GUIDE, &format!("{} <<EOF\n", between(UNIT, "run --config ", "\n")), "EOF");
+    let config = &*config.replace("$(hostname -s)", "db-1");
     let (credential, source) = between(UNIT, "\nLoadCredential=", "\n").split_once(':').unwrap();
     assert!(config.contains(source), "{config}");
     let folder = tempfile::tempdir().unwrap();
