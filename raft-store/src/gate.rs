@@ -53,6 +53,11 @@ impl Gate {
         self.lease().acknowledge(vote, voter, sent);
     }
 
+    /// See [`Lease::acknowledged`].
+    pub(crate) fn acknowledged(&self, member: u64) -> Option<Mono> {
+        self.lease().acknowledged(member)
+    }
+
     /// See [`Lease::hand_out`].
     pub(crate) fn hand_out(
         &self,

@@ -100,6 +100,11 @@ impl Lease {
         Some(end)
     }
 
+    /// When the newest request that `member` acknowledged was sent.
+    pub(crate) fn acknowledged(&self, member: u64) -> Option<Mono> {
+        self.acknowledged.get(&member).copied()
+    }
+
     /// The end of the longest lease that was handed out.
     pub(crate) fn promised(&self) -> Mono {
         self.promised

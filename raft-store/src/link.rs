@@ -164,7 +164,7 @@ async fn refuse_until(end: Instant, route: &Route, why: &str, jobs: &mut mpsc::R
     }
 }
 
-async fn connect(route: &Route) -> io::Result<Box<dyn Stream>> {
+pub(crate) async fn connect(route: &Route) -> io::Result<Box<dyn Stream>> {
     let mut stream = route.wire.dial(route.peer.0, &route.address).await?;
     let hello = Hello {
         level: Level::NEWEST.into(),

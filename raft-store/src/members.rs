@@ -2,9 +2,12 @@
 //!
 //! Why it exists: members come and go while the cluster works. A newcomer learns first and votes later; a leader that
 //! is about to be restarted hands over instead of being missed.
-//! What it never does: change two things at once, or use an id again.
+//! What it never does: change two things at once, or propose voters of whom no majority answers. Raft counts the new
+//! voters as soon as the change is in the log, so such a change could neither be committed nor taken back.
 
 use crate::clock::boottime;
+use crate::frame::Purpose;
+use crate::link;
 use crate::store::{ProposeError, Store};
 use crate::types::{Address, Member, Vote};
 use openraft::ChangeMembers;
@@ -27,15 +30,23 @@ pub enum MemberError {
     #[error("{0} is not a member")]
     NotAMember(MemberId),
     /// The id is taken, with another address. Ids are never used again.
-    #[error("{0} is a member already, with other addresses; remove it and join under a new id")]
+    #[error("{0} is already a member, with different addresses")]
     Taken(MemberId),
     #[error("{0} does not vote; promote it first")]
     NotAVoter(MemberId),
-    #[error("{id} lacks {behind} entries; wait until it has caught up")]
+    #[error("{id} does not answer at {address}: {why}")]
+    Unreachable { id: MemberId, address: String, why: String },
+    #[error("{0} is not receiving the log")]
+    Silent(MemberId),
+    #[error(
+        "the cluster would lose its quorum: only {answering} of the {voters} resulting voters would be up"
+    )]
+    LosesQuorum { answering: usize, voters: usize },
+    #[error("{id} is still {behind} log entries behind")]
     Behind { id: MemberId, behind: u64 },
     #[error("{0} is the only voter; a cluster without voters can never decide anything again")]
     LastVoter(MemberId),
-    #[error("another change of the members, or a transfer, is under way")]
+    #[error("another membership change or leadership transfer is still in progress")]
     Busy,
     /// Leadership did not move in time; whoever is elected leads.
     #[error("{to} did not become leader within {waited}")]
@@ -91,6 +102,54 @@ impl Store {
         })
     }
 
+    fn voters(&self) -> BTreeSet<MemberId> {
+        self.members().iter().filter(|member| member.voter).map(|member| member.id).collect()
+    }
+
+    /// Checks that this very member, of this cluster, completes a handshake at its address. Proposes nothing.
+    ///
+    /// # Errors
+    /// [`MemberError::Unreachable`].
+    pub async fn reach(&self, member: &Member) -> Result<(), MemberError> {
+        let limit = self.inner.timing.election_max;
+        let wait = Duration::from_millis(limit.0);
+        let route = self.inner.network.peers.route(member.id.0, &member.address, Purpose::Heartbeat, wait);
+        let why = match tokio::time::timeout(wait, link::connect(&route)).await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no reply within {limit}"),
+        };
+        Err(MemberError::Unreachable { id: member.id, address: member.address.clone(), why })
+    }
+
+    /// Waits briefly until a majority of `voters`, and the newcomer among them, acknowledge a heartbeat sent after this
+    /// call. Older acknowledgements say nothing about a member that has just died.
+    async fn roll_call(
+        &self,
+        voters: &BTreeSet<MemberId>,
+        newcomer: Option<MemberId>,
+    ) -> Result<(), MemberError> {
+        let (began, timing) = (boottime(), self.inner.timing);
+        let answers = |id: MemberId| id == self.inner.me || self.inner.gate.acknowledged(id.0) > Some(began);
+        loop {
+            self.must_lead()?;
+            if self.inner.transferring.load(Ordering::SeqCst) {
+                return Err(MemberError::Busy);
+            }
+            let answering = voters.iter().filter(|id| answers(**id)).count();
+            let missing = match newcomer.map(|id| (id, behind(&self.inner.raft.metrics().borrow(), id))) {
+                Some((id, _)) if !answers(id) => MemberError::Silent(id),
+                Some((id, behind)) if behind > BEHIND_MAX => MemberError::Behind { id, behind },
+                _ if answering * 2 > voters.len() => return Ok(()),
+                _ => MemberError::LosesQuorum { answering, voters: voters.len() },
+            };
+            if boottime() >= began + timing.election_max + timing.election_max {
+                return Err(missing);
+            }
+            tokio::time::sleep(Duration::from_millis(timing.heartbeat.0.div_ceil(2))).await;
+        }
+    }
+
     /// Adds a member that receives the log and does not vote. Adding it again with the same addresses is success.
     ///
     /// # Errors
@@ -105,7 +164,7 @@ impl Store {
         self.change(ChangeMembers::AddNodes(nodes), true).await
     }
 
-    /// Lets a learner that has caught up vote. Promoting a voter is success.
+    /// Lets a learner vote once it answers and has caught up. Promoting a voter is success.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -114,10 +173,10 @@ impl Store {
         if self.must_be_member(id)?.voter {
             return Ok(());
         }
-        let behind = behind(&self.inner.raft.metrics().borrow(), id);
-        if behind > BEHIND_MAX {
-            return Err(MemberError::Behind { id, behind });
-        }
+        let _alone = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
+        let mut voters = self.voters();
+        voters.insert(id);
+        self.roll_call(&voters, Some(id)).await?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id.0])), true).await
     }
 
@@ -132,9 +191,13 @@ impl Store {
         if !self.must_be_member(id)?.voter {
             return self.change(ChangeMembers::RemoveNodes(ids), true).await;
         }
-        if self.members().iter().filter(|member| member.voter).count() == 1 {
+        let _alone = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
+        let mut voters = self.voters();
+        voters.remove(&id);
+        if voters.is_empty() {
             return Err(MemberError::LastVoter(id));
         }
+        self.roll_call(&voters, None).await?;
         self.change(ChangeMembers::RemoveVoters(ids), false).await
     }
 

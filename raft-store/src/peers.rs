@@ -123,22 +123,24 @@ impl Peers {
         }
     }
 
+    pub(crate) fn route(&self, member: u64, address: &str, purpose: Purpose, silence_max: Duration) -> Route {
+        Route {
+            peer: MemberId(member),
+            address: address.to_owned(),
+            purpose,
+            me: self.identity.member,
+            cluster: self.identity.cluster.clone(),
+            store: self.identity.store,
+            wire: Arc::clone(&self.wire),
+            acquaintances: Arc::clone(&self.acquaintances),
+            connect_limit: Duration::from_millis(self.timing.election_max.0),
+            silence_max,
+        }
+    }
+
     fn connect(&self, member: u64, address: &str) -> Links {
         let election_max = Duration::from_millis(self.timing.election_max.0);
-        let link = |purpose, silence_max| {
-            Link::new(Route {
-                peer: MemberId(member),
-                address: address.to_owned(),
-                purpose,
-                me: self.identity.member,
-                cluster: self.identity.cluster.clone(),
-                store: self.identity.store,
-                wire: Arc::clone(&self.wire),
-                acquaintances: Arc::clone(&self.acquaintances),
-                connect_limit: election_max,
-                silence_max,
-            })
-        };
+        let link = |purpose, silence_max| Link::new(self.route(member, address, purpose, silence_max));
         Links {
             heartbeat: link(Purpose::Heartbeat, election_max),
             append: link(Purpose::Append, election_max),

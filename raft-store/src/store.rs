@@ -134,6 +134,8 @@ pub(crate) struct Inner {
     pub(crate) network: Network,
     /// While leadership is being handed over, nothing is proposed and no lease is given.
     pub(crate) transferring: AtomicBool,
+    /// Two changes of the voters that each keep the quorum could lose it together.
+    pub(crate) changing_voters: tokio::sync::Mutex<()>,
     disk: Arc<Disk>,
     state: Shared,
     took_over: TookOver,
@@ -254,6 +256,7 @@ impl Store {
             local,
             closing,
             transferring: AtomicBool::new(false),
+            changing_voters: tokio::sync::Mutex::default(),
             tasks: Mutex::new(tasks),
             lock: Mutex::new(home.lock),
         };

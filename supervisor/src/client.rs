@@ -12,6 +12,7 @@ use crate::tls::{self, Credentials, TlsError};
 use openstack::{CallError, Cloud, Settings};
 use reqwest::header::HeaderValue;
 use reqwest::{Method, RequestBuilder, Response, Url};
+use rustls::CertificateError::{BadSignature, UnknownIssuer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::Path;
@@ -303,12 +304,31 @@ impl Client {
     /// Opens a stream at this member (`host:port` of its API) and no other; it is asked once.
     pub async fn stream_from(&self, api: &str, path: &str) -> Result<Response, ClientError> {
         let endpoint = endpoint_url(Path::new("the list of members"), &format!("https://{api}"))?;
+        self.ask_once(&endpoint, path).await
+    }
+
+    /// One client for each member in the context.
+    pub fn each(&self, patience: Duration) -> Vec<Client> {
+        let one = |endpoint: &Url| {
+            let endpoints = vec![endpoint.clone()];
+            Client { http: self.http.clone(), endpoints, identity: self.identity.clone(), patience }
+        };
+        self.endpoints.iter().map(one).collect()
+    }
+
+    /// Asks the first member only, without retrying.
+    pub async fn get_once<A: DeserializeOwned>(&self, path: &str) -> Result<A, ClientError> {
+        let endpoint = self.endpoints.first().ok_or(ClientError::Unreachable(vec![]))?;
+        read_answer(self.ask_once(endpoint, path).await?).await
+    }
+
+    async fn ask_once(&self, endpoint: &Url, path: &str) -> Result<Response, ClientError> {
         let shown = self.identity.shown(self.patience).await?;
-        match self.attempt(&endpoint, &shown, &Method::GET, path, None, self.patience).await {
+        match self.attempt(endpoint, &shown, &Method::GET, path, None, self.patience).await {
             Attempt::Answer(response) if response.status().is_success() => Ok(response),
             Attempt::Answer(response) => Err(ClientError::Refused(read_problem(response).await?)),
             Attempt::NotSent(why) | Attempt::NoAnswer(why) => {
-                Err(ClientError::Unreachable(vec![format!("{}: {why}", place(&endpoint))]))
+                Err(ClientError::Unreachable(vec![format!("{}: {why}", place(endpoint))]))
             }
         }
     }
@@ -327,6 +347,9 @@ impl Client {
                     Attempt::Answer(response) => {
                         let problem = read_problem(response).await?;
                         match problem.code {
+                            // The leader's reason says more than a member that sees no leader.
+                            Code::NoQuorum if matches!(refused, Some(Problem { code: Code::NotYet, .. })) => {
+                            }
                             Code::NoQuorum | Code::NotYet | Code::Broken => refused = Some(problem),
                             Code::BadRequest
                             | Code::NotAuthenticated
@@ -334,6 +357,7 @@ impl Client {
                             | Code::NotThere
                             | Code::Rejected
                             | Code::BreaksCoverage
+                            | Code::MemberUnreachable
                             | Code::TooLarge
                             | Code::OutcomeUnknown => return Err(ClientError::Refused(problem)),
                         }
@@ -417,11 +441,20 @@ fn place(endpoint: &Url) -> String {
 
 /// The innermost reason: the outer ones only repeat the address.
 fn root(error: &reqwest::Error) -> String {
-    let mut reason: &dyn std::error::Error = error;
+    let mut reason: &(dyn std::error::Error + 'static) = error;
     while let Some(source) = reason.source() {
         reason = source;
     }
-    reason.to_string()
+    // An `io::Error` does not name the error inside it as its source.
+    while let Some(inner) = reason.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
+        reason = inner;
+    }
+    match reason.downcast_ref() {
+        Some(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) => {
+            "it belongs to another cluster than this context (the CA differs)".to_owned()
+        }
+        _ => reason.to_string(),
+    }
 }
 
 /// Whether the request certainly reached nobody. With TLS 1.3 a client learns only after its own part of the handshake

@@ -5,3 +5,4 @@
 mod cluster;
 mod common;
 mod door;
+mod membership;

@@ -14,6 +14,7 @@ mod contexts;
 mod drill;
 mod feed;
 mod live;
+mod member;
 mod node_check;
 mod openstack;
 mod output;

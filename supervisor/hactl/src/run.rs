@@ -19,7 +19,7 @@ use std::fmt;
 use std::io::Read;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use supervisor::api::answers::{
     Committed, Described, Events, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, Members,
     NodeDetail, NodeLine, NodePower, Status,
@@ -28,9 +28,6 @@ use supervisor::api::explain::Explanation;
 use supervisor::api::{Applying, Code, Draining, Limited, NewMember, Powering, Reason, Switch, Transfer};
 use supervisor::client::{Client, ClientError};
 use supervisor::{clock, document, files};
-
-/// Pause before a new member is asked again whether it has caught up.
-const CAUGHT_UP_AGAIN: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(crate) enum Failure {
@@ -81,7 +78,7 @@ impl Failure {
                 | ClientError::Unreachable(_)
                 | ClientError::BadAnswer { .. } => 3,
                 ClientError::Refused(problem) => match problem.code {
-                    Code::Rejected | Code::BreaksCoverage | Code::NotThere => 1,
+                    Code::Rejected | Code::BreaksCoverage | Code::MemberUnreachable | Code::NotThere => 1,
                     Code::BadRequest | Code::TooLarge => 2,
                     Code::Broken => 3,
                     Code::NoQuorum | Code::NotYet => 4,
@@ -431,41 +428,6 @@ impl Session {
                 self.client.order_quietly(Method::POST, "/v1/leader", &transfer).await?;
                 self.wait_for_transfer(wait.wait, transfer.to).await?;
                 self.print(&transfer, |transfer| format!("member {} leads\n", transfer.to.0))
-            }
-        }
-    }
-
-    async fn add_member(&self, new: &NewMember, learner: bool, wait: Option<Duration>) -> Done {
-        let began = Instant::now();
-        let mut committed: Committed = self.client.order(Method::POST, "/v1/members", new).await?;
-        let left = |limit: Duration| limit.saturating_sub(began.elapsed());
-        // As a learner first, for until then it cannot vote, and here it is told what it still lacks.
-        if let Err(failure) = self.wait_for_member(wait, new.id, true).await {
-            // It was added all the same.
-            self.print(&committed, render::committed)?;
-            return Err(failure);
-        }
-        if !learner {
-            let promoted = self.promote(new.id, left(wait.unwrap_or(self.timeout))).await?;
-            committed.index = promoted.index;
-            committed.events.extend(promoted.events);
-        }
-        self.print(&committed, render::committed)?;
-        self.wait_for_member(wait.filter(|_| !learner).map(left), new.id, false).await
-    }
-
-    /// Asks until the new member has caught up; the client itself asks again while the answer is "not yet".
-    async fn promote(&self, id: MemberId, limit: Duration) -> Result<Committed, Failure> {
-        let began = Instant::now();
-        loop {
-            let path = format!("/v1/members/{}/promote", id.0);
-            match self.client.order::<Committed>(Method::POST, &path, &()).await {
-                Err(ClientError::Refused(problem))
-                    if problem.code == Code::NotYet && began.elapsed() < limit =>
-                {
-                    tokio::time::sleep(CAUGHT_UP_AGAIN).await;
-                }
-                answer => return Ok(answer?),
             }
         }
     }

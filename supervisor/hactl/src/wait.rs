@@ -24,13 +24,13 @@ const LOOK_AT_MEMBERS_AGAIN: Duration = Duration::from_millis(500);
 
 /// What was said already, so that each line is said once.
 #[derive(Default)]
-struct Told {
+pub(crate) struct Told {
     lines: BTreeSet<String>,
     last: String,
 }
 
 impl Told {
-    fn tell(&mut self, lines: Vec<String>) -> Result<(), Failure> {
+    pub(crate) fn tell(&mut self, lines: Vec<String>) -> Result<(), Failure> {
         for line in lines {
             self.last.clone_from(&line);
             if self.lines.insert(line) {
@@ -205,6 +205,7 @@ pub(crate) fn may_pass(error: &ClientError) -> bool {
             | Code::NotThere
             | Code::Rejected
             | Code::BreaksCoverage
+            | Code::MemberUnreachable
             | Code::TooLarge => false,
         },
         ClientError::Keystone(error) => {

@@ -1,6 +1,6 @@
 //! The members of the cluster: who they are, and how they come and go.
 //!
-//! What it never does: wait until a new member has caught up. `hactl member add` asks again.
+//! What it never does: wait long for a new member. `hactl member add` asks again.
 
 use super::answers::{Committed, MemberLine, Members};
 use super::change::{Body, propose};
@@ -8,12 +8,12 @@ use super::read::parse;
 use super::{ApiState, Code, Problem};
 use crate::auth::Caller;
 use crate::config::host_port;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
 use policies::{Command, MemberId};
 use raft_store::Member;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 /// A member to be added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -26,6 +26,14 @@ pub struct NewMember {
     pub member_addr: String,
     /// `host:port` of its API.
     pub api_addr: String,
+}
+
+#[derive(Clone, Copy, Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Verify {
+    /// True: refuse the member unless it answers at `member_addr`.
+    #[serde(default)]
+    verify: bool,
 }
 
 /// Where the leadership is to go.
@@ -70,10 +78,11 @@ pub(super) async fn list(State(state): State<ApiState>) -> Json<Members> {
 }
 
 /// Adds a member that does not vote yet.
-#[utoipa::path(post, path = "/v1/members", request_body = NewMember, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/members", params(Verify), request_body = NewMember, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn add(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
+    Query(Verify { verify }): Query<Verify>,
     Body(new): Body<NewMember>,
 ) -> Result<Json<Committed>, Problem> {
     for (key, addr) in [("member_addr", &new.member_addr), ("api_addr", &new.api_addr)] {
@@ -85,12 +94,15 @@ pub(super) async fn add(
         }
     }
     let NewMember { id, member_addr: address, api_addr: api } = new;
-    let added = state.store.add_learner(Member { id, address, api, voter: false }).await;
-    added.map_err(|error| Problem::of_member(&error))?;
+    let member = Member { id, address, api, voter: false };
+    if verify {
+        state.store.reach(&member).await.map_err(|error| Problem::of_member(&error))?;
+    }
+    state.store.add_learner(member).await.map_err(|error| Problem::of_member(&error))?;
     note(&state, &caller, format!("added {id} as a learner")).await
 }
 
-/// Lets a member that has caught up vote.
+/// Lets a learner vote if it answers and has caught up.
 #[utoipa::path(post, path = "/v1/members/{id}/promote", params(("id" = u64, Path)), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn promote(
     State(state): State<ApiState>,
@@ -99,7 +111,7 @@ pub(super) async fn promote(
 ) -> Result<Json<Committed>, Problem> {
     let id = known(&state, &id)?;
     state.store.promote(id).await.map_err(|error| Problem::of_member(&error))?;
-    note(&state, &caller, format!("made {id} a voter")).await
+    note(&state, &caller, format!("{id} is now a voter")).await
 }
 
 /// Removes a member; its number is never used again.
@@ -111,8 +123,12 @@ pub(super) async fn remove(
 ) -> Result<Json<Committed>, Problem> {
     let id = known(&state, &id)?;
     if id == state.config.me() {
-        let hint = "give the leadership away first: hactl member transfer ID";
-        return Err(Problem::new(Code::Rejected, format!("{id} leads and does not remove itself"), hint));
+        let hint = "transfer leadership first: hactl member transfer ID";
+        return Err(Problem::new(
+            Code::Rejected,
+            format!("{id} is the leader and cannot remove itself"),
+            hint,
+        ));
     }
     state.store.remove(id).await.map_err(|error| Problem::of_member(&error))?;
     note(&state, &caller, format!("removed {id}")).await

@@ -38,6 +38,8 @@ pub enum Code {
     Rejected,
     /// It would leave without cover what is covered now; nothing was changed, and `?force=true` does it: 409.
     BreaksCoverage,
+    /// The member to be added does not answer; nothing was changed. Only with `?verify=true`: 409.
+    MemberUnreachable,
     /// More than the limit: 413.
     TooLarge,
     /// No quorum; nothing was changed, and it may be tried again: 503.
@@ -57,7 +59,7 @@ impl Code {
             Code::NotAuthenticated => StatusCode::UNAUTHORIZED,
             Code::NotAllowed => StatusCode::FORBIDDEN,
             Code::NotThere => StatusCode::NOT_FOUND,
-            Code::Rejected | Code::BreaksCoverage => StatusCode::CONFLICT,
+            Code::Rejected | Code::BreaksCoverage | Code::MemberUnreachable => StatusCode::CONFLICT,
             Code::TooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Code::NoQuorum | Code::NotYet | Code::OutcomeUnknown => StatusCode::SERVICE_UNAVAILABLE,
             Code::Broken => StatusCode::INTERNAL_SERVER_ERROR,
@@ -166,7 +168,23 @@ impl Problem {
         match error {
             MemberError::NotLeader(error) => Problem::of_propose(error),
             MemberError::NotAMember(id) => Problem::not_there(&format!("member {id}"), "member list"),
-            MemberError::Taken(_) | MemberError::NotAVoter(_) | MemberError::LastVoter(_) => {
+            MemberError::Taken(id) => {
+                let hint = format!("choose another id, or remove it first: `hactl member remove {}`", id.0);
+                Problem::new(Code::Rejected, format!("{error}; nothing was changed"), hint)
+            }
+            MemberError::Unreachable { .. } => {
+                let hint = "start ha-supervisord there, and compare --member-addr with its config.toml";
+                Problem::new(Code::MemberUnreachable, format!("{error}; nothing was changed"), hint)
+            }
+            MemberError::Silent(id) => {
+                let hint = format!("start it and try again, or withdraw it: `hactl member remove {}`", id.0);
+                Problem::new(Code::NotYet, format!("{error}, so it stays a learner"), hint)
+            }
+            MemberError::LosesQuorum { .. } => {
+                let hint = "first start or remove the members that are down (`hactl member list`)";
+                Problem::new(Code::Rejected, format!("{error}; nothing was changed"), hint)
+            }
+            MemberError::NotAVoter(_) | MemberError::LastVoter(_) => {
                 Problem::new(Code::Rejected, error.to_string(), "nothing was changed")
             }
             MemberError::Behind { .. } | MemberError::Busy => {

@@ -73,7 +73,7 @@ async fn certificates_of_another_cluster_open_nothing() {
     // They do not trust us ...
     let refused = context(here.clone(), "here.toml").get::<Status>("/v1/status").await.unwrap_err();
     assert!(
-        matches!(&refused, ClientError::Unreachable(why) if why[0].contains("certificate")),
+        matches!(&refused, ClientError::Unreachable(why) if why[0].contains("another cluster")),
         "{refused:?}"
     );
     // ... and if they did, their certificate would not be trusted here, and the order certainly not be carried out.
@@ -184,7 +184,7 @@ async fn a_second_member_joins_and_sends_what_is_the_leaders_to_the_leader() {
     let client = one.client();
     client.order::<Committed>(Method::POST, "/v1/members", &new).await.unwrap();
     let promoted = client.order::<Committed>(Method::POST, "/v1/members/2/promote", &()).await.unwrap();
-    assert!(promoted.events[0].text.contains("made m2 a voter"), "{promoted:?}");
+    assert!(promoted.events[0].text.contains("m2 is now a voter"), "{promoted:?}");
 
     // A context that knows only the follower.
     let text = std::fs::read_to_string(one.home.hactl()).unwrap();

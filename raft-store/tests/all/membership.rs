@@ -1,0 +1,44 @@
+//! No change of the members costs the quorum.
+
+use crate::common::{Cluster, until};
+use policies::MemberId;
+use raft_store::{Member, MemberError};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_that_never_ran_or_has_just_died_gets_no_vote_and_can_be_withdrawn() {
+    let mut cluster = Cluster::new(1).await;
+    cluster.spawn(2).await;
+    cluster.spawn(3).await;
+    cluster.node(3).stop().await;
+    let leader = &cluster.node(1).store;
+    for id in [2, 3] {
+        leader.add_learner(cluster.node(id).member()).await.unwrap();
+    }
+    let last = cluster.propose("caught up").await;
+    until("m2 has the log", || leader.progress().replicated.get(&MemberId(2)) == Some(&last)).await;
+    cluster.node(2).stop().await;
+    for id in [2, 3].map(MemberId) {
+        assert_eq!(leader.promote(id).await, Err(MemberError::Silent(id)));
+        leader.remove(id).await.unwrap();
+    }
+    cluster.propose("still has its quorum").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_voter_is_replaced_and_a_needed_one_is_not_removed() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.spawn(4).await;
+    let leader = &cluster.leader().await.store;
+    let others: Vec<MemberId> = (1..=3).map(MemberId).filter(|id| *id != leader.me()).collect();
+    let (dead, needed) = (others[0], others[1]);
+    cluster.node(dead.0).stop().await;
+    let (first, second) = tokio::join!(leader.remove(needed), leader.remove(dead));
+    assert_eq!(first, Err(MemberError::LosesQuorum { answering: 1, voters: 2 }));
+    assert_eq!(second, Err(MemberError::Busy));
+
+    let impostor = Member { id: MemberId(4), ..cluster.node(needed.0).member() };
+    assert!(matches!(leader.reach(&impostor).await, Err(MemberError::Unreachable { .. })));
+    cluster.join(4).await;
+    cluster.leader().await.store.remove(dead).await.unwrap();
+    cluster.propose("three again").await;
+}
