@@ -3,11 +3,13 @@
 mod instance;
 mod node;
 mod openstack;
+mod policy;
 mod tenant;
 
 pub(crate) use instance::InstanceVerb;
 pub(crate) use node::{NodeDelete, NodeRelease, OnOff, PowerVerb};
 pub(crate) use openstack::OpenstackVerb;
+pub(crate) use policy::PolicyVerb;
 pub(crate) use tenant::AsTenant;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -18,67 +20,66 @@ use std::time::Duration;
 /// Exit codes, as documented in `--help`.
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
-  0  done; for `status`: nothing needs attention; for `policy replay`: no difference
-  1  the answer is no: refused, not there, or (`status`) something needs attention, (`--wait`) stuck or cancelled,
-     or (`policy replay`, `openstack drift`) there is a difference, or (`policy lint`) storage cannot
-  2  the command line or a file given to it is wrong; nothing was changed
-  3  no member can be reached, or none can answer; nothing was changed
-  4  the cluster has no quorum; nothing was changed
-  5  the outcome is unknown, or (`--wait`) the time is over: look before you try again
-  6  not admitted: no valid certificate or token, or its role does not allow this
-`policy plan` ends with 0 if nothing would change, 1 if something would, and 255 for any error, as `openstack drift` does.
+  0  success
+  1  refused, not found, stuck or cancelled; or a check found something
+     (status, coverage, node check, policy lint/plan/replay, openstack drift)
+  2  invalid arguments or input file; nothing was changed
+  3  cluster unreachable; nothing was changed
+  4  no quorum; nothing was changed, and any data shown is stale
+  5  outcome unknown, or --wait timed out; check before you retry
+  6  not authenticated or not permitted
+  255  any error of policy plan, policy replay or openstack drift
 
-As a tenant of an OpenStack cloud, with its own instances only:
+As an OpenStack tenant, limited to your own instances:
   hactl --os-cloud shop instance list
-  hactl --os-cloud shop instance evacuate web --reason 'fan failing' --wait
 
-Environment: HACTL_CONFIG names the context file, HACTL_CLUSTER the context in it, OS_CLIENT_CONFIG_FILE\nthe clouds.yaml; NO_COLOR switches colours off.";
+Environment:
+  OS_CLIENT_CONFIG_FILE  path of clouds.yaml
+  NO_COLOR               turns colours off";
 
-/// Asks and orders a cluster of failover supervisors.
+/// Keeps the options of every verb apart from a verb's own.
+const GLOBAL: &str = "Global options";
+
+/// Inspect and control a bare-metal failover cluster. Start with `hactl status`.
 #[derive(Debug, Parser)]
 #[command(name = "hactl", version, arg_required_else_help = true, after_help = EXIT_CODES)]
 pub(crate) struct Cli {
-    /// Context file: where the cluster is and who you are (made by `ha-supervisord init`).
+    /// File with the cluster's addresses and your credentials.
     #[arg(
         long,
-        global = true,
+        global = true, help_heading = GLOBAL,
         env = "HACTL_CONFIG",
         value_name = "FILE",
         default_value = "/etc/ha/hactl.toml"
     )]
     pub(crate) context: PathBuf,
-    /// Which cluster of the context file, if it has several; without it the current one (`hactl context use`).
-    #[arg(long, global = true, env = "HACTL_CLUSTER", value_name = "NAME")]
+    /// Use this context of the file instead of the current one.
+    #[arg(long, global = true, help_heading = GLOBAL, env = "HACTL_CLUSTER", value_name = "NAME")]
     pub(crate) cluster: Option<String>,
     #[command(flatten)]
     pub(crate) tenant: AsTenant,
-    /// Form of the output.
-    #[arg(short, long, global = true, value_enum, default_value_t = Output::Table)]
+    /// Output format; `wide` adds columns and never wraps.
+    #[arg(short, long, global = true, help_heading = GLOBAL, value_enum, default_value_t = Output::Table)]
     pub(crate) output: Output,
-    /// How long to look for a member that can answer, e.g. 10s.
-    #[arg(long, global = true, value_parser = length, default_value = "10s")]
+    /// How long to wait for the cluster to answer.
+    #[arg(long, global = true, help_heading = GLOBAL, value_parser = length, default_value = "10s")]
     pub(crate) timeout: Duration,
     #[command(subcommand)]
     pub(crate) verb: Verb,
 }
 
-/// Form of the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// For people.
     Table,
-    /// For people with a wide screen: lists have more columns.
     Wide,
-    /// For programs; stable.
     Json,
-    /// The same as YAML.
     Yaml,
 }
 
 /// Whether to show it once or again and again.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Watch {
-    /// Show it again whenever it has changed, until interrupted: over the old one on a terminal, else below it.
+    /// Keep running and show every change.
     #[arg(long, short)]
     pub(crate) watch: bool,
 }
@@ -86,8 +87,8 @@ pub(crate) struct Watch {
 /// Whether to wait for what was ordered.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Wait {
-    /// Wait until it is done, at most so long (10m if no time is given), and say on standard error how it goes.
-    /// Exits with 1 if it is stuck, refused or cancelled, with 5 if the time is over.
+    /// Wait until it is done (default: 10m), with progress on standard error. Exits with 1 if it is stuck, refused or
+    /// cancelled, and with 5 on timeout.
     #[arg(
         long,
         value_name = "TIME",
@@ -102,7 +103,7 @@ pub(crate) struct Wait {
 /// What must be typed before a dangerous verb is carried out.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Yes {
-    /// The name once more, instead of typing it when asked; where the node's serial number is known, that.
+    /// Confirm without a prompt: give the node's serial number if it has one on record, otherwise the name.
     #[arg(long, value_name = "NAME-OR-SERIAL")]
     pub(crate) yes: Option<String>,
 }
@@ -110,17 +111,17 @@ pub(crate) struct Yes {
 /// Whether cover may be taken away.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Force {
-    /// Even if it leaves an instance or a failure domain without cover that has it now. The log says that it was forced.
+    /// Proceed even if an instance or a failure domain loses its protection. This is logged.
     #[arg(long)]
     pub(crate) force: bool,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Is it armed, who leads, what is where, and what needs attention.
+    /// Show what is protected, what is wrong and what to do.
     #[command(after_help = "Example:\n  hactl status --watch\n  hactl status || page-somebody")]
     Status(Watch),
-    /// The whole terminal: status, nodes, failovers, trouble and history as they change. `q` quits.
+    /// Open a live full-screen view; `q` quits.
     #[command(after_help = "Example:\n  hactl watch\n  hactl watch --cluster lab")]
     Watch,
     /// Describe providers, nodes, instances and policies: the whole file or nothing.
@@ -134,25 +135,25 @@ pub(crate) enum Verb {
         #[command(flatten)]
         force: Force,
     },
-    /// Physical servers.
+    /// Manage physical servers.
     #[command(subcommand)]
     Node(NodeVerb),
-    /// Logical servers that fail over.
+    /// Manage instances, the workloads that fail over.
     #[command(subcommand)]
     Instance(InstanceVerb),
-    /// Nodes that stand ready to take an instance.
+    /// Manage standby servers.
     #[command(subcommand)]
     Spare(SpareVerb),
-    /// Back ends that hold volumes, switch ports or boot sources.
+    /// Manage storage, network and boot back ends.
     #[command(subcommand)]
     Provider(ProviderVerb),
-    /// What an OpenStack cloud has, against what is described.
+    /// Import from an OpenStack cloud, or compare with it.
     #[command(subcommand)]
     Openstack(OpenstackVerb),
-    /// Failovers, under way and finished.
+    /// List, approve or cancel failovers.
     #[command(subcommand)]
     Failover(FailoverVerb),
-    /// Seen? Judged? Planned? Attempted? Proved? And what it waits for.
+    /// Explain why the cluster acted, or what it is waiting for.
     #[command(
         after_help = "Example:\n  hactl explain node-3 --watch\n  hactl explain instance/web\n  hactl explain f1234"
     )]
@@ -162,14 +163,16 @@ pub(crate) enum Verb {
         #[command(flatten)]
         watch: Watch,
     },
-    /// Cut a node off (power, volumes, network), whatever its health. An instance on it is moved.
+    /// Power off and isolate a node.
+    ///
+    /// Cuts its power, volumes and network, even if it is healthy. Its instance moves to a spare.
     #[command(
         after_help = "Example:\n  hactl fence node-3 --reason 'smoke in rack 4' --wait\n  hactl fence node-3 --reason drill --yes node-3"
     )]
     Fence {
-        /// The node.
+        /// Node name.
         node: String,
-        /// Why; kept for ever.
+        /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
         #[command(flatten)]
@@ -177,80 +180,87 @@ pub(crate) enum Verb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Vouch that a node that is being fenced is off. Only if you have seen it yourself.
+    /// Confirm by hand that a node being fenced is off.
+    ///
+    /// Only do this if you have checked it yourself. If the node is still running, its volumes can be corrupted.
     #[command(after_help = "Example:\n  hactl confirm-off node-3 --reason 'cable pulled, INC-4711'")]
     ConfirmOff {
-        /// The node.
+        /// Node name.
         node: String,
-        /// How you know.
+        /// How you checked; recorded in the event log.
         #[arg(long)]
         reason: String,
         #[command(flatten)]
         yes: Yes,
     },
-    /// Let the cluster act by itself.
+    /// Turn automatic failover on.
     #[command(after_help = "Example:\n  hactl arm --reason 'inventory checked'")]
     Arm {
-        /// Why.
+        /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
     },
-    /// Let the cluster only watch. Failovers under way go on.
+    /// Turn automatic failover off; running failovers continue.
     #[command(
-        after_help = "Example:\n  hactl disarm --until 06:00 --reason 'work on the core switch'\n  hactl disarm --reason 'until I have understood it'"
+        after_help = "Example:\n  hactl disarm --until 06:00 --reason 'work on the core switch'\n  hactl disarm --reason 'investigating INC-4711'"
     )]
     Disarm {
-        /// Why.
+        /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
-        /// When it is armed again by itself: 2h, 06:00, 2026-11-26T06:00, or with an offset.
+        /// Re-arm automatically: 2h, 06:00 or 2026-11-26T06:00 (local time unless an offset is given).
         #[arg(long, value_name = "TIME", value_parser = crate::until::from_now)]
         until: Option<policies::Wall>,
     },
-    /// Who would take over from whom, and which racks, PDUs or switches could be lost. Exit code 1: something is not covered.
+    /// Show which failures the spares can cover.
+    ///
+    /// Lists each instance's spare, and whether losing a rack, PDU or switch would cause an outage. Exits with 1 if anything
+    /// is not covered.
     #[command(after_help = "Example:\n  hactl coverage\n  hactl coverage --losing rack/r2")]
     Coverage {
-        /// Only this failure domain, as KIND/NAME, with the spare of each instance.
+        /// Show what happens if this failure domain (KIND/NAME) is lost.
         #[arg(long, value_name = "DOMAIN")]
         losing: Option<String>,
     },
-    /// The supervisor processes of the cluster.
+    /// Manage the supervisors that form the cluster.
     #[command(subcommand)]
     Member(MemberVerb),
-    /// How carefully instances are protected.
+    /// Manage failover policies.
     #[command(subcommand)]
     Policy(PolicyVerb),
-    /// What happened, oldest first.
+    /// Show the event log, oldest first.
     #[command(
         after_help = "Example:\n  hactl events --about node/node-3 --since 2h\n  hactl events --follow -o json"
     )]
     Events {
-        /// Go on as things happen, until interrupted.
+        /// Keep printing new events.
         #[arg(long, short = 'F')]
         follow: bool,
-        /// Only about this: node/NAME, instance/NAME, failover/ID, policy/NAME, member/mID.
+        /// Filter by node/NAME, instance/NAME, failover/ID, policy/NAME or member/mID.
         #[arg(long)]
         about: Option<String>,
-        /// Not longer ago than this, e.g. 30m, 2h, 7d.
+        /// Only events newer than this, e.g. 30m, 2h, 7d.
         #[arg(long, value_parser = length)]
         since: Option<Duration>,
-        /// At most so many, the newest.
+        /// Maximum number of events; the newest are shown.
         #[arg(long, default_value_t = 100)]
         limit: usize,
     },
-    /// The clusters of the context file, and which of them is meant. Asks no cluster.
+    /// List or switch the clusters in the context file.
     #[command(subcommand)]
     Context(ContextVerb),
-    /// What helps to find out why.
+    /// Collect data for troubleshooting.
     #[command(subcommand)]
     Debug(DebugVerb),
-    /// Print a completion script for a shell.
+    /// Print a shell completion script.
+    ///
+    /// It completes commands, options, and the names of nodes, instances and other objects.
     #[command(after_help = "Example:\n  hactl completion bash > /etc/bash_completion.d/hactl")]
     Completion {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Write the manual pages, one for each verb, into a directory.
+    /// Write the manual pages to a directory.
     #[command(after_help = "Example:\n  hactl man /usr/local/share/man/man1")]
     Man {
         /// The directory; it must exist.
@@ -260,75 +270,79 @@ pub(crate) enum Verb {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeVerb {
-    /// All nodes.
+    /// List nodes.
     #[command(
         after_help = "Example:\n  hactl node list --watch\n  hactl node list -o json | jq '.[] | select(.state == \"spare\")'"
     )]
     List(Watch),
-    /// One node in full; its secrets are hidden.
+    /// Show a node's details, without secrets.
     #[command(after_help = "Example:\n  hactl node show node-3")]
     Show {
-        /// The node.
+        /// Node name.
         name: String,
         #[command(flatten)]
         watch: Watch,
     },
-    /// Try its fence devices without switching anything, and say how to fix each finding. Exits with 1 if there is one.
+    /// Test a node's fence devices without switching power.
+    ///
+    /// Says how to fix each problem, and exits with 1 if there is one.
     #[command(after_help = "Example:\n  hactl node check node-3")]
     Check {
-        /// The node.
+        /// Node name.
         name: String,
     },
-    /// No new instance for this node.
+    /// Stop using a node as a failover target.
     #[command(after_help = "Example:\n  hactl node cordon node-3\n  hactl node cordon node-3 --force")]
     Cordon {
-        /// The node.
+        /// Node name.
         name: String,
         #[command(flatten)]
         force: Force,
     },
-    /// Lift a cordon.
+    /// Allow a node as a failover target again.
     #[command(after_help = "Example:\n  hactl node uncordon node-3")]
     Uncordon {
-        /// The node.
+        /// Node name.
         name: String,
     },
-    /// Hands off this node (`on`), or hands on again (`off`).
+    /// Suspend (`on`) or resume (`off`) automatic fencing of a node.
     #[command(
         after_help = "Example:\n  hactl node maintenance on node-3 --until 2h --reason 'new DIMMs'\n  hactl node maintenance off node-3"
     )]
     Maintenance {
-        /// On or off.
+        /// Start or end maintenance.
         switch: OnOff,
-        /// The node.
+        /// Node name.
         name: String,
-        /// Why; needed for `on`.
+        /// Reason; required for `on`.
         #[arg(long, required_if_eq("switch", "on"))]
         reason: Option<String>,
-        /// When it ends by itself: 2h, 06:00, 2026-11-26T06:00, or with an offset.
+        /// End automatically: 2h, 06:00 or 2026-11-26T06:00 (local time unless an offset is given).
         #[arg(long, value_name = "TIME", value_parser = crate::until::from_now)]
         until: Option<policies::Wall>,
         #[command(flatten)]
         force: Force,
     },
-    /// Take a spare out of the inventory: it is not watched, counted on or fenced any more. One that carries an instance, is
-    /// quarantined or being cleaned stays; cordon what is quarantined before you release it, so that it is not taken.
+    /// Remove a spare from the inventory.
+    ///
+    /// Only spares can be deleted. To delete a quarantined node, cordon it, release it, then delete it.
     #[command(
         after_help = "Example:\n  hactl node delete node-3 --reason 'sent back, RMA-4711'\n  hactl node delete node-3 --reason scrapped --yes node-3 --force"
     )]
     Delete(NodeDelete),
-    /// Move what a node carries to a spare, politely: its system is asked to shut down, then it is fenced. Cordons it.
+    /// Shut a node down cleanly and move its instance to a spare.
+    ///
+    /// The node is cordoned, asked to shut down, and then fenced.
     #[command(
         after_help = "Example:\n  hactl node drain node-3 --reason 'new DIMMs' --wait\n  hactl node drain node-3 --reason 'new DIMMs' --shutdown 10m --yes node-3"
     )]
     Drain {
-        /// The node.
+        /// Node name.
         name: String,
-        /// Why; kept for ever.
+        /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
-        /// How long its system has to shut down before the node is fenced, e.g. 10m; without it as the policy says
-        /// (takeover.shutdown_deadline).
+        /// Time allowed for the shutdown, e.g. 10m (default: the policy's takeover.shutdown_deadline).
         #[arg(long, value_name = "TIME")]
         shutdown: Option<policies::Millis>,
         #[command(flatten)]
@@ -338,24 +352,28 @@ pub(crate) enum NodeVerb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Let a quarantined node become a spare again. A cloud's node is cleaned by the cloud before: its disks are erased
+    /// Return a quarantined node to the spares.
+    ///
+    /// An OpenStack node is cleaned first, which erases its disks.
     #[command(
         after_help = "Example:\n  hactl node release node-3 --reason 'disk replaced, memory tested' --wait"
     )]
     Release(NodeRelease),
-    /// What a node's serial console said, and what it says until you interrupt it; or attach to it and type
+    /// Show or attach to a node's serial console.
     Console(NodeConsole),
-    /// Look at a node's power, or switch it by hand through its first fencing device.
+    /// Read or switch a node's power.
     #[command(subcommand)]
     Power(PowerVerb),
-    /// Send a node's kernel a diagnostic interrupt (NMI), once: it dumps, if it is set up to, and dies. An instance on it fails over.
+    /// Crash a node's kernel with an NMI to get a dump.
+    ///
+    /// The kernel must be set up to write one. The node's instance fails over.
     #[command(
         after_help = "Example:\n  hactl node nmi node-3 --reason 'hangs, we want the dump' --wait\n  hactl node nmi node-3 --reason 'hangs' --yes node-3"
     )]
     Nmi {
-        /// The node.
+        /// Node name.
         name: String,
-        /// Why; kept for ever.
+        /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
         #[command(flatten)]
@@ -367,73 +385,75 @@ pub(crate) enum NodeVerb {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SpareVerb {
-    /// All spares: power, hardware, strikes, whom each would cover, for how many it fits, and why not for the others.
+    /// List spares and the instances they can take over.
     #[command(after_help = "Example:\n  hactl spare list --watch\n  hactl spare list -o wide")]
     List(Watch),
-    /// Describe a new node that carries nothing. Its password is read from a file, never from the command line.
+    /// Add a new node as a spare.
     #[command(
         after_help = "Example:\n  hactl spare add node-9 --bmc 10.1.0.9 --user ha --password-file node-9.pw --domain rack=r2 --port rack/sw1/9\n  pass bmc/node-9 | hactl spare add node-9 --bmc 10.1.0.9:7623 --user ha --password-file - --cipher-suite 3"
     )]
     Add(Box<SpareAdd>),
-    /// Switch a free spare on, wait for its agent or a probe reply, and switch it off. Always waits; exits with 1 unless it passes.
+    /// Test that a spare boots.
+    ///
+    /// Powers it on, waits for its agent or a probe reply, and powers it off. Always waits; exits with 1 unless it passes.
     #[command(after_help = "Example:\n  hactl spare drill node-9")]
     Drill {
-        /// The spare.
+        /// Spare name.
         name: String,
-        /// Why; kept in the history.
+        /// Reason, recorded in the event log.
         #[arg(long, default_value = "routine test")]
         reason: String,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Take a spare out of the inventory, as `node delete` does.
+    /// Remove a spare from the inventory (same as `node delete`).
     #[command(
         after_help = "Example:\n  hactl spare remove node-9 --reason 'sent back, RMA-4711' --yes node-9"
     )]
     Remove(NodeDelete),
-    /// Let a quarantined node become a spare again, as `node release` does.
+    /// Return a quarantined node to the spares (same as `node release`).
     #[command(after_help = "Example:\n  hactl spare release node-9 --reason 'disk replaced' --wait")]
     Release(NodeRelease),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct SpareAdd {
-    /// Its name. One that was deleted may be used again: the node begins anew.
+    /// Node name; a deleted node's name can be reused.
     pub(crate) name: String,
-    /// Its BMC; the usual port is 623.
+    /// BMC address (default port: 623).
     #[arg(long, value_name = "HOST[:PORT]")]
     pub(crate) bmc: String,
-    /// User name at its BMC.
+    /// BMC user name.
     #[arg(long)]
     pub(crate) user: String,
-    /// File whose first line is the password of that user; `-` is standard input.
+    /// File with the BMC password on its first line; `-` is standard input.
     #[arg(long, value_name = "FILE")]
     pub(crate) password_file: PathBuf,
     /// IPMI cipher suite: 17, or 3 for old BMCs.
     #[arg(long, value_name = "NUMBER", default_value_t = 17)]
     pub(crate) cipher_suite: u8,
-    /// A failure domain that it stands in; may be repeated.
+    /// Failure domain, e.g. rack=r2; may be repeated.
     #[arg(long, value_name = "KIND=NAME")]
     pub(crate) domain: Vec<String>,
     /// A label; may be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) label: Vec<String>,
-    /// A switch port that it hangs on, in the order of an instance's networks; may be repeated.
+    /// Switch port, in the order of an instance's networks; may be repeated.
     #[arg(long, value_name = "PROVIDER/PORT")]
     pub(crate) port: Vec<String>,
-    /// The name by which storage knows it.
+    /// iSCSI initiator name.
     #[arg(long, value_name = "IQN")]
     pub(crate) initiator: Option<String>,
-    /// Burned-in address of a network card that it starts from, for the boot service; may be repeated.
+    /// MAC address for network boot; may be repeated.
     #[arg(long, value_name = "MAC")]
     pub(crate) boot_mac: Vec<Mac>,
-    /// What its BMC lets it start from at each power-on: pxe, pxe-uefi, disk, disk-uefi.
+    /// Boot device to set at each power-on: pxe, pxe-uefi, disk, disk-uefi.
     #[arg(long, value_name = "DEVICE")]
     pub(crate) boot_device: Option<BootDevice>,
-    /// What its kernel answers to when it runs.
+    /// TCP address to probe, e.g. its SSH port.
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) probe_tcp: Option<String>,
-    /// The serial number that is printed on it; then it must be typed before it is fenced or removed.
+    /// Chassis serial number; you must then type it to fence or remove the node.
     #[arg(long)]
     pub(crate) serial: Option<String>,
     /// The GUID that its BMC must report before any power-off.
@@ -443,15 +463,15 @@ pub(crate) struct SpareAdd {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ProviderVerb {
-    /// All providers, and how much relies on each.
+    /// List providers and how many nodes and instances use them.
     #[command(after_help = "Example:\n  hactl provider list")]
     List(Watch),
-    /// Delete a provider on which no port, volume or boot source relies.
+    /// Delete an unused provider.
     #[command(after_help = "Example:\n  hactl provider delete old-array --reason 'emptied, INC-4711'")]
     Delete {
-        /// The provider.
+        /// Provider name.
         name: String,
-        /// Why; kept for ever.
+        /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
     },
@@ -459,34 +479,34 @@ pub(crate) enum ProviderVerb {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FailoverVerb {
-    /// All failovers, newest first.
+    /// List failovers, newest first.
     #[command(after_help = "Example:\n  hactl failover list --watch -o json")]
     List(Watch),
-    /// One failover in full: phases, steps, proof.
+    /// Show a failover's phases, steps and proof of fencing.
     #[command(after_help = "Example:\n  hactl failover show f1234 --watch")]
     Show {
-        /// The failover, e.g. f1234.
+        /// Failover id, e.g. f1234.
         id: String,
         #[command(flatten)]
         watch: Watch,
     },
-    /// Let a decided failover begin that waits for a human (policy key acting.mode = approval).
-    #[command(after_help = "Example:\n  hactl failover approve web --reason 'seen it burn' --wait")]
+    /// Approve a pending failover (acting.mode = approval).
+    #[command(after_help = "Example:\n  hactl failover approve web --reason 'confirmed on site' --wait")]
     Approve {
-        /// The instance that is to move: before it begins, a failover has no number.
+        /// Instance to move; a failover has no id until it starts.
         instance: String,
-        /// Why; kept for ever.
+        /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Call a failover off; only before anything was done.
+    /// Cancel a failover that has not taken any action yet.
     #[command(after_help = "Example:\n  hactl failover cancel f1234 --reason 'it is only rebooting'")]
     Cancel {
-        /// The failover, e.g. f1234.
+        /// Failover id, e.g. f1234.
         id: String,
-        /// Why.
+        /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
     },
@@ -494,36 +514,40 @@ pub(crate) enum FailoverVerb {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberVerb {
-    /// The members, as the one that answers sees them.
+    /// List members; works without a quorum.
     #[command(after_help = "Example:\n  hactl member list --watch")]
     List(Watch),
-    /// Add a member: it learns the log, then it votes.
+    /// Add a running member; it votes once it has caught up.
+    ///
+    /// Nothing is changed unless it answers at both addresses within --timeout (or --wait).
     #[command(
         after_help = "Example:\n  hactl member add 2 --member-addr 10.0.0.2:7101 --api-addr 10.0.0.2:7201"
     )]
     Add {
-        /// Its number, as given to `ha-supervisord invite`.
+        /// Member id, as given to `ha-supervisord invite`.
         id: u64,
         #[command(flatten)]
         addrs: Box<MemberAddrs>,
-        /// Leave it a learner.
+        /// Add it without a vote; its addresses are not checked.
         #[arg(long)]
         learner: bool,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Remove a member. Its number is never used again.
+    /// Remove a member, or withdraw an unfinished `member add`.
+    ///
+    /// Refused if the remaining voters would have no quorum. Give a replacement a new id.
     #[command(after_help = "Example:\n  hactl member remove 2 --wait=30s")]
     Remove {
-        /// Its number.
+        /// Member id.
         id: u64,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Give the leadership to another member.
+    /// Transfer leadership to another voter.
     #[command(after_help = "Example:\n  hactl member transfer 2 --wait=30s")]
     Transfer {
-        /// Its number.
+        /// Member id.
         id: u64,
         #[command(flatten)]
         wait: Wait,
@@ -532,36 +556,36 @@ pub(crate) enum MemberVerb {
 
 #[derive(Debug, Args)]
 pub(crate) struct MemberAddrs {
-    /// host:port of the traffic between members.
+    /// Its HOST:PORT for traffic between members.
     #[arg(long)]
     pub(crate) member_addr: String,
-    /// host:port of its API.
+    /// Its HOST:PORT for the API.
     #[arg(long)]
     pub(crate) api_addr: String,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextVerb {
-    /// All contexts of the file.
+    /// List contexts.
     #[command(after_help = "Example:\n  hactl context list -o wide")]
     List,
-    /// Make a context the one that is meant without --cluster.
+    /// Set the current context.
     #[command(after_help = "Example:\n  hactl context use prod")]
     Use {
-        /// The context.
+        /// Context name.
         name: String,
     },
-    /// One context: where its members are and which files it uses. What is in these is not shown.
+    /// Show a context's addresses and file paths.
     #[command(after_help = "Example:\n  hactl context show\n  hactl context show prod")]
     Show {
-        /// The context; without it the current one.
+        /// Context name (default: the current one).
         name: Option<String>,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DebugVerb {
-    /// Collect status, lists, details, history and metrics in one archive, without secrets. It is sent nowhere.
+    /// Save status, events and metrics to a local archive, without secrets.
     #[command(
         after_help = "Example:\n  hactl debug bundle\n  hactl debug bundle INC-4711.tar.gz --events 5000"
     )]
@@ -570,152 +594,15 @@ pub(crate) enum DebugVerb {
 
 #[derive(Debug, Args)]
 pub(crate) struct Bundling {
-    /// The archive; without it, a name with the cluster and the time, in this directory.
+    /// Archive to write (default: named after the cluster and the time).
     #[arg(value_name = "FILE.tar.gz")]
     pub(crate) file: Option<PathBuf>,
-    /// At most so many events, the newest.
+    /// Maximum number of events; the newest are saved.
     #[arg(long, value_name = "COUNT", default_value_t = 1000)]
     pub(crate) events: usize,
     /// Overwrite the archive.
     #[arg(long)]
     pub(crate) force: bool,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum PolicyVerb {
-    /// All policies.
-    #[command(after_help = "Example:\n  hactl policy list")]
-    List(Watch),
-    /// One policy, as the document that `policy set -f` takes.
-    #[command(
-        after_help = "Example:\n  hactl policy get quick > quick.toml\n  hactl policy get quick --watch"
-    )]
-    Get {
-        /// The policy.
-        name: String,
-        #[command(flatten)]
-        watch: Watch,
-    },
-    /// The policy by which an instance is protected, and why it is that one.
-    #[command(after_help = "Example:\n  hactl policy effective web")]
-    Effective {
-        /// The instance.
-        instance: String,
-    },
-    /// Whether a file is a policy that would be taken: unknown keys, values, contradictions. Needs no cluster. Without a file:
-    /// what the policies in force want of volumes (snapshots, backups) and their storage cannot do; exit code 1: something.
-    #[command(after_help = "Example:\n  hactl policy lint mine.toml\n  hactl policy lint")]
-    Lint {
-        /// The file; `-` is standard input.
-        file: Option<PathBuf>,
-    },
-    /// Open a policy in $VISUAL or $EDITOR and set what is saved, if nobody else has changed it meanwhile.
-    #[command(after_help = "Example:\n  hactl policy edit quick --reason 'the new switches settle faster'")]
-    Edit {
-        /// The policy.
-        name: String,
-        /// Why; kept with the version.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        force: Force,
-    },
-    /// The versions of a policy, newest first: who made each, why, and what it changed. Deleted policies have them too.
-    #[command(
-        after_help = "Example:\n  hactl policy history quick\n  hactl policy history quick -o json | jq '.[0].changes'"
-    )]
-    History {
-        /// The policy.
-        name: String,
-        #[command(flatten)]
-        watch: Watch,
-    },
-    /// Set an earlier version again, as a new version.
-    #[command(
-        after_help = "Example:\n  hactl policy rollback quick --reason 'two false alarms since'\n  hactl policy rollback quick --to i4711 --reason 'as it was in May'"
-    )]
-    Rollback {
-        /// The policy; one that was deleted comes back.
-        name: String,
-        /// The version (`policy history` shows them); by default the one before this.
-        #[arg(long, value_name = "VERSION")]
-        to: Option<policies::LogIndex>,
-        /// Why; kept with the version.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        force: Force,
-    },
-    /// Delete a policy that protects nothing. `policy rollback` brings it back.
-    #[command(after_help = "Example:\n  hactl policy delete mine --reason 'nobody uses it'")]
-    Delete {
-        /// The policy.
-        name: String,
-        /// Why; kept with the version.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        force: Force,
-        /// Only if it is still at this version (`policy list` shows it).
-        #[arg(long, value_name = "VERSION")]
-        check: Option<policies::LogIndex>,
-    },
-    /// What a change would change now: keys, verdicts, fences, spares. Nothing is set. Exit code 0: nothing, 1: something,
-    /// 255: error.
-    #[command(
-        after_help = "Example:\n  hactl policy plan quick detection.members_min=2 spares.differs_in=rack\n  hactl policy plan mine -f mine.toml"
-    )]
-    Plan {
-        /// The policy.
-        name: String,
-        /// section.key=value
-        #[arg(required_unless_present = "file", conflicts_with = "file")]
-        changes: Vec<String>,
-        /// The whole content, from a file.
-        #[arg(short, long)]
-        file: Option<PathBuf>,
-    },
-    /// What a candidate would have done: plays the flight records of all members under the policies in force and with the
-    /// candidate in the place of one of them. Exit code 0: both would have done the same; 1: they would
-    /// not; 255: error.
-    #[command(
-        after_help = "Example:\n  hactl policy replay mine.toml --since 30d\n  hactl policy replay mine.toml --name quick --since 7d -o json"
-    )]
-    Replay {
-        /// The candidate, as a document; `-` is standard input.
-        file: PathBuf,
-        /// The policy that it would replace.
-        #[arg(long, default_value = policies::DEFAULT_POLICY)]
-        name: policies::PolicyId,
-        /// From how long ago on, e.g. 12h, 30d.
-        #[arg(long, value_parser = length, default_value = "30d")]
-        since: Duration,
-        /// How long a failover takes, e.g. 90s. Absent: the median of those that this cluster has made.
-        #[arg(long, value_parser = length)]
-        failover_takes: Option<Duration>,
-    },
-    /// Change keys of a policy, or replace it by a file. A new name makes a new policy.
-    #[command(
-        after_help = "Example:\n  hactl policy set quick detection.suspect_after=1s brakes.fences_in_flight_max=1 --reason 'INC-4711'\n  hactl policy set mine -f mine.toml --reason 'for the database'"
-    )]
-    Set {
-        /// The policy.
-        name: String,
-        /// section.key=value
-        #[arg(required_unless_present = "file", conflicts_with = "file")]
-        changes: Vec<String>,
-        /// The whole content, from a file.
-        #[arg(short, long)]
-        file: Option<PathBuf>,
-        /// Only if it is still at this version (`policy list` shows it).
-        #[arg(long, value_name = "VERSION")]
-        check: Option<policies::LogIndex>,
-        /// Why; kept with the version.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        force: Force,
-    },
 }
 
 /// `10s`, `2h`, ... in the same form as everywhere else.
@@ -759,9 +646,9 @@ mod tests {
     after_help = "Example:\n  hactl node console node-3\n  hactl node console node-3 --once | tail -40\n  hactl node console node-3 -i"
 )]
 pub(crate) struct NodeConsole {
-    /// The node.
+    /// Node name.
     pub name: String,
-    /// Only what is kept; do not go on.
+    /// Print the buffered output and exit.
     #[arg(long)]
     pub once: bool,
     /// Attach: what you type goes to the node. `~.` at the beginning of a line detaches

@@ -168,6 +168,6 @@ fn failed(error: &serde_json::Error) -> Failure {
 }
 
 fn exists(file: &std::path::Path) -> Failure {
-    let why = "is there already, and nothing was written; choose another name, or say --force";
+    let why = "already exists; choose another name, or use --force";
     Failure::Usage(format!("{} {why}", file.display()))
 }

@@ -35,10 +35,10 @@ const AUTHORITIES: [&str; 4] = [
 pub(crate) enum CloudsError {
     #[error("there is no clouds.yaml; looked for {}", .0.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "))]
     NoFile(Vec<PathBuf>),
-    #[error("read how to enter the cloud")]
+    #[error("read the cloud credentials")]
     File(#[source] FileError),
     /// It is no YAML, or not of that form. What is wrong is not told: it would show what is there.
-    #[error("{}: line {line}: this is not the YAML of a clouds.yaml", .file.display())]
+    #[error("{}: line {line}: not a valid clouds.yaml", .file.display())]
     Yaml { file: PathBuf, line: u64 },
     #[error("{}: there is no cloud {name:?}{meant}", .file.display())]
     NoCloud { file: PathBuf, name: String, meant: String },
@@ -267,7 +267,7 @@ impl Entry {
             return Err(bad("insecure", NOT_UNVERIFIED));
         }
         if setting("identity_api_version").is_some_and(|version| !version.starts_with('3')) {
-            return Err(bad("identity_api_version", "only version 3 of Keystone's API is spoken"));
+            return Err(bad("identity_api_version", "only Keystone API version 3 is supported"));
         }
         self.others.iter().try_for_each(|key| is_harmless(key))?;
         let kind = setting("auth_type");
@@ -313,7 +313,7 @@ impl Entry {
 
 const NOT_UNVERIFIED: &str = "whoever stands between would get the password and the token, so nothing is sent to a server that \
                               is not verified; name the authority that signed its certificate: `cacert`";
-const NO_PROJECT: &str = "it is missing; it is as a project that one is a tenant";
+const NO_PROJECT: &str = "it is missing; a tenant login needs a project";
 
 /// Keys outside of `auth` that would change who one is, or where one enters, and are not understood there. All other keys are about
 /// services that are not spoken to.
@@ -330,7 +330,7 @@ fn is_harmless(key: &str) -> Result<(), Bad> {
         "profile" | "cloud" => {
             Err(bad(key, "profiles of vendors are not read; write `auth_url` and `cacert` out"))
         }
-        "auth_methods" => Err(bad(key, "entering by several means at once is not supported")),
+        "auth_methods" => Err(bad(key, "multi-factor login is not supported")),
         "cert" | "key" => Err(bad(key, "client certificates for Keystone are not supported")),
         _ => Ok(()),
     }

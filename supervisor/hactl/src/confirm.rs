@@ -103,15 +103,16 @@ impl Session {
         match yes.yes {
             Some(yes) => typed.check(&yes),
             None if std::io::stdin().is_terminal() => {
-                let answer = ask(&format!("{name}{cluster}: {warning}. Type {} to go on: ", typed.wish()))?;
+                let answer =
+                    ask(&format!("{name}{cluster}: {warning}. Type {} to continue: ", typed.wish()))?;
                 typed.check(&answer)
             }
             None => Err(Failure::Usage(match typed {
                 Typed::Name(name) => {
-                    format!("{name}{cluster}: {warning}; without a terminal say --yes {name}")
+                    format!("{name}{cluster}: {warning}; confirm with --yes {name}")
                 }
                 Typed::Serial { .. } => {
-                    format!("{name}{cluster}: {warning}; without a terminal say --yes and {}", typed.wish())
+                    format!("{name}{cluster}: {warning}; confirm with --yes and {}", typed.wish())
                 }
             })),
         }

@@ -58,6 +58,13 @@ impl ContextFile {
     /// # Errors
     /// [`ClientError`] with the line of the first mistake.
     pub(crate) fn load(path: &Path) -> Result<ContextFile, ClientError> {
+        if matches!(path.try_exists(), Ok(false)) {
+            let why = format!(
+                "no cluster configured: {} does not exist; set HACTL_CONFIG or --context",
+                path.display()
+            );
+            return Err(ClientError::Context(why));
+        }
         let text = files::read_text(path).map_err(ClientError::File)?;
         ContextFile::read(path, text)
     }

@@ -28,7 +28,7 @@ const EVENTS_MAX: usize = 100;
 impl Session {
     pub(crate) async fn watch_all(&self) -> Done {
         if !std::io::stdout().is_terminal() {
-            let why = "watch needs a terminal; `hactl status --watch` prints to anything";
+            let why = "watch needs a terminal; use `hactl status --watch` in a pipe";
             return Err(Failure::Usage(why.to_owned()));
         }
         let (shown, to_draw) = watch::channel(None);

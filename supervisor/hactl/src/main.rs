@@ -7,6 +7,7 @@ mod archive;
 mod args;
 mod bundle;
 mod clouds_yaml;
+mod complete;
 mod confirm;
 mod console;
 mod context;
@@ -26,6 +27,7 @@ mod run;
 #[cfg(test)]
 mod schema;
 mod spare;
+mod stale;
 mod still;
 #[cfg(test)]
 #[path = "../../src/story.rs"]
@@ -41,10 +43,10 @@ use std::io::Write;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    complete::answer_shell();
+    let cli = Cli::try_parse().unwrap_or_else(|error| without_environment(error).exit());
     if let Verb::Completion { shell } = &cli.verb {
-        clap_complete::generate(*shell, &mut Cli::command(), "hactl", &mut std::io::stdout());
-        return ExitCode::SUCCESS;
+        return ended(complete::script(*shell));
     }
     if let Verb::Man { dir } = &cli.verb {
         let written = clap_mangen::generate_to(Cli::command(), dir);
@@ -64,6 +66,12 @@ fn main() -> ExitCode {
         Err(error) => Err(Failure::local("start the async runtime", &error)),
     };
     ended(done)
+}
+
+/// clap's usage line shows an option that the environment has set as if it were required.
+fn without_environment(error: clap::Error) -> clap::Error {
+    let again = Cli::command().mut_args(|arg| arg.env(None)).try_get_matches();
+    again.err().filter(|it| it.get(clap::error::ContextKind::Usage).is_some()).unwrap_or(error)
 }
 
 fn ended(done: Result<ExitCode, Failure>) -> ExitCode {

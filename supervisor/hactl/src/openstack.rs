@@ -59,7 +59,7 @@ fn taken(found: ProviderInventory, change: &[String]) -> Result<Documents, Failu
     };
     if let Some(unknown) = change.iter().find(|object| !known(object)) {
         return Err(Failure::Usage(format!(
-            "--change {unknown}: nothing that a description could change is other there; nothing was changed"
+            "--change {unknown}: it has no difference that can be imported; nothing was changed"
         )));
     }
     documents.nodes.extend(nodes.into_iter().filter(|(name, _)| change.contains(name)).map(|(_, node)| node));

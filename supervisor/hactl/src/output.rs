@@ -30,14 +30,19 @@ impl Printer {
         let wide = cli.output == Output::Wide;
         Printer {
             output: cli.output,
-            screen: Screen { now: clock::wall(), zone: TimeZone::system(), colour, wide },
+            screen: Screen { now: clock::wall(), zone: TimeZone::system(), colour, wide, width: None },
             is_terminal,
         }
     }
 
     /// The screen at this moment.
     pub(crate) fn screen(&self) -> Screen {
-        Screen { now: clock::wall(), ..self.screen.clone() }
+        let width = (self.is_terminal && !self.screen.wide).then(terminal_width);
+        Screen { now: clock::wall(), width, ..self.screen.clone() }
+    }
+
+    pub(crate) fn is_for_people(&self) -> bool {
+        matches!(self.output, Output::Table | Output::Wide)
     }
 
     pub(crate) fn print<A: Serialize>(&self, answer: &A, screen: impl Fn(&A) -> String) -> Done {
@@ -89,7 +94,15 @@ impl Printer {
     }
 
     pub(crate) fn print_event(&self, event: &Event) -> Result<Reader, Failure> {
-        self.print_one(event, |event| render::event(event, &self.screen))
+        self.print_one(event, |event| render::events(std::slice::from_ref(event), &self.screen()))
+    }
+}
+
+/// 80 for a terminal that reports no size.
+fn terminal_width() -> usize {
+    match crossterm::terminal::window_size() {
+        Ok(size) if size.columns > 0 => size.columns.into(),
+        Ok(_) | Err(_) => 80,
     }
 }
 

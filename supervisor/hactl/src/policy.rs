@@ -25,11 +25,11 @@ const EDITOR: &str = "vi";
 pub(crate) fn lint(file: &Path) -> Done {
     let (name, text) = read_input(file)?;
     let policy = read(&name, &text)?;
-    say(&format!("{name}: a policy that would be taken\n"))?;
+    say(&format!("{name}: valid policy\n"))?;
     // Which storage its instances have only a cluster knows.
     match policy.takeover.snapshot_max > Millis(0) || policy.backups.kept > 0 {
         true => say(
-            "It wants snapshots of volumes; once it is set, `hactl policy lint` tells which storage cannot.\n",
+            "It needs volume snapshots. After setting it, run `hactl policy lint` to check storage support.\n",
         ),
         false => Ok(ExitCode::SUCCESS),
     }
@@ -151,7 +151,7 @@ impl Session {
             Err(failure) => return draft.keep(failure),
         };
         if policy == detail.policy {
-            return say(&format!("policy {name} is as it was; nothing was changed\n"));
+            return say(&format!("policy {name} was not edited; nothing was changed\n"));
         }
         let check = Some(detail.version);
         let policing = Policing { changes: vec![], policy: Some(policy), check, reason };
@@ -182,7 +182,7 @@ impl Draft {
             let (_, text) = read_input(self.0.path())?;
             let typed: String =
                 text.split_inclusive('\n').filter(|line| !line.starts_with(COMPLAINT)).collect();
-            match read("what was typed", &typed) {
+            match read("your edits", &typed) {
                 Ok(policy) => return Ok(policy),
                 Err(failure) if refused.as_ref() == Some(&typed) => return Err(failure),
                 Err(failure) => {
@@ -214,8 +214,8 @@ impl Draft {
     /// Ends with a failure, but leaves the file.
     fn keep(self, failure: Failure) -> Done {
         let said = match self.0.keep() {
-            Ok((_, path)) => writeln!(std::io::stderr(), "What was typed is in {}", path.display()),
-            Err(error) => writeln!(std::io::stderr(), "What was typed could not be kept: {error}"),
+            Ok((_, path)) => writeln!(std::io::stderr(), "Your edits are saved in {}", path.display()),
+            Err(error) => writeln!(std::io::stderr(), "Could not save your edits: {error}"),
         };
         said.map_err(|error| Failure::local("write to standard error", &error))?;
         Err(failure)

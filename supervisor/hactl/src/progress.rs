@@ -88,7 +88,7 @@ pub(crate) fn fence(order: LogIndex, detail: &NodeDetail, plans: &[FailoverDetai
     match last.plan.phase {
         Phase::Moving | Phase::Starting | Phase::Done | Phase::Replaced => {
             let proof = last.plan.proof.as_ref().map(|proof| format!(": {proof}")).unwrap_or_default();
-            Done(with(lines, [format!("{name} can touch nothing any more{proof}")]))
+            Done(with(lines, [format!("{name} is fenced{proof}")]))
         }
         Phase::Cancelled => Ended(lines, format!("failover {} was cancelled", last.plan.id)),
         Phase::Reserved | Phase::Stopping | Phase::Fencing => under_way(last, lines),
@@ -147,9 +147,9 @@ pub(crate) fn backup(order: LogIndex, detail: &InstanceDetail) -> Progress {
     let (kept, of) = (backup.kept(), backup.actions.len());
     match (backup.is_over(), kept == of) {
         (false, _) => UnderWay(lines),
-        (true, true) => Done(with(lines, [format!("backup {} of {name} is there", backup.id)])),
+        (true, true) => Done(with(lines, [format!("backup {} of {name} is complete", backup.id)])),
         (true, false) => {
-            Ended(lines, format!("backup {} of {name}: only {kept} of {of} volumes were kept", backup.id))
+            Ended(lines, format!("backup {} of {name}: only {kept} of {of} volumes were saved", backup.id))
         }
     }
 }
@@ -157,7 +157,7 @@ pub(crate) fn backup(order: LogIndex, detail: &InstanceDetail) -> Progress {
 /// Of `member add`.
 pub(crate) fn joined(id: MemberId, as_learner: bool, status: &Status) -> Progress {
     let Some(line) = status.members.iter().find(|line| line.id == id) else {
-        return Ended(vec![], format!("{id} is no member any more"));
+        return Ended(vec![], format!("{id} is no longer a member"));
     };
     let behind = line.behind.unwrap_or(u64::MAX);
     // Only voters report, and a voter that nobody hears is no help.
@@ -166,7 +166,7 @@ pub(crate) fn joined(id: MemberId, as_learner: bool, status: &Status) -> Progres
         (true, true, true) => Done(vec![format!("{id} has caught up")]),
         (false, _, _) => UnderWay(vec![format!("{id} does not vote yet")]),
         (true, false, _) if line.behind.is_none() => UnderWay(vec![format!("{id} does not answer yet")]),
-        (true, false, _) => UnderWay(vec![format!("{id} lacks {behind} entries of the log")]),
+        (true, false, _) => UnderWay(vec![format!("{id} is {behind} log entries behind")]),
         (true, true, false) => UnderWay(vec![format!("{id} has not reported yet")]),
     }
 }
@@ -175,7 +175,7 @@ pub(crate) fn joined(id: MemberId, as_learner: bool, status: &Status) -> Progres
 pub(crate) fn removed(id: MemberId, status: &Status) -> Progress {
     match status.members.iter().any(|line| line.id == id) {
         true => UnderWay(vec![format!("{id} is still a member")]),
-        false => Done(vec![format!("{id} is no member any more")]),
+        false => Done(vec![format!("{id} is no longer a member")]),
     }
 }
 
@@ -202,7 +202,7 @@ fn steps(detail: &FailoverDetail) -> Vec<String> {
     let (id, decision) = (plan.id, &plan.decision);
     let what = match (&decision.instance, &decision.spare) {
         (Some(instance), Some(spare)) => format!("{instance} moves from {} to {spare}", decision.from),
-        (Some(_), None) | (None, _) => format!("{} is fenced", decision.from),
+        (Some(_), None) | (None, _) => format!("fence {}", decision.from),
     };
     let mut lines = vec![format!("failover {id}: {what}")];
     lines.extend(
@@ -331,7 +331,7 @@ mod tests {
         assert!(matches!(fenced(&story, 1), Ended(_, why) if why.contains("stuck")));
         story.state.plans.get_mut(&PlanId(9)).unwrap().phase = Phase::Starting;
         let Done(lines) = fenced(&story, 1) else { panic!() };
-        assert_eq!(lines.last().unwrap(), "n1 can touch nothing any more");
+        assert_eq!(lines.last().unwrap(), "n1 is fenced");
         assert!(matches!(fenced(&story, 9), Ended(_, why) if why == "the order to fence n1 was withdrawn"));
         let order = Order::new("admin", "smoke", Wall(1));
         story.state.nodes.get_mut(&name("n1")).unwrap().fence_order = Some(order.clone());
@@ -375,8 +375,8 @@ mod tests {
         assert_eq!(said(&status, 2), "m2 has caught up");
         assert_eq!(said(&status, 3), "m3 has not reported yet");
         assert_eq!(said(&status, 4), "m4 does not vote yet");
-        assert_eq!(said(&status, 5), "m5 is no member any more");
-        let lacks = UnderWay(vec!["m4 lacks 1200 entries of the log".into()]);
+        assert_eq!(said(&status, 5), "m5 is no longer a member");
+        let lacks = UnderWay(vec!["m4 is 1200 log entries behind".into()]);
         assert_eq!(joined(MemberId(4), true, &status), lacks);
         assert_eq!(removed(MemberId(4), &status), UnderWay(vec!["m4 is still a member".into()]));
         assert!(matches!(removed(MemberId(5), &status), Done(_)));

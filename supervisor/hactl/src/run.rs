@@ -14,7 +14,6 @@ use ::openstack::CallError;
 use policies::{Coverage, Documents, LogIndex, Loss, MemberId, NodeState};
 use reqwest::Method;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::fmt;
 use std::io::Read;
 use std::path::Path;
@@ -22,7 +21,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 use supervisor::api::answers::{
     Committed, Described, Events, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, Members,
-    NodeDetail, NodeLine, NodePower, Status,
+    NodeDetail, NodeLine, NodePower,
 };
 use supervisor::api::explain::Explanation;
 use supervisor::api::{Applying, Code, Draining, Limited, NewMember, Powering, Reason, Switch, Transfer};
@@ -96,8 +95,8 @@ impl fmt::Display for Failure {
             Failure::NoAnswer(failure) => failure.fmt(f),
             Failure::Usage(why) | Failure::Local(why) | Failure::Ended(why) => write!(f, "hactl: {why}"),
             Failure::TimeOver { limit, last } => {
-                write!(f, "hactl: not done after {limit:?}, and it may go on")?;
-                if last.is_empty() { Ok(()) } else { write!(f, "; what was seen last: {last}") }
+                write!(f, "hactl: not done after {limit:?}; it may still finish")?;
+                if last.is_empty() { Ok(()) } else { write!(f, "; last state: {last}") }
             }
             Failure::Cluster(ClientError::Refused(problem)) => {
                 write!(f, "hactl: {}\n  {}", problem.error, problem.hint)
@@ -126,6 +125,7 @@ pub(crate) type Done = Result<ExitCode, Failure>;
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) printer: Printer,
+    pub(crate) is_tenant: bool,
     context: ContextDetail,
     timeout: Duration,
 }
@@ -146,7 +146,13 @@ impl Session {
             }
         };
         let context = file.show(cluster)?;
-        Ok(Session { client, printer: Printer::new(cli), context, timeout: cli.timeout })
+        Ok(Session {
+            client,
+            printer: Printer::new(cli),
+            is_tenant: os_cloud.is_some(),
+            context,
+            timeout: cli.timeout,
+        })
     }
 
     /// The name of the cluster that is meant, if there are several.
@@ -179,7 +185,7 @@ impl Session {
             }
             Verb::Coverage { losing } => self.coverage(losing.as_deref()).await,
             Verb::Fence { node, reason, yes, wait } => {
-                self.confirm_node(&node, yes, "This cuts it off from power, volumes and network").await?;
+                self.confirm_node(&node, yes, "This cuts it off from power, storage and network").await?;
                 let path = format!("/v1/nodes/{}/fence", segment(&node));
                 let order = self.commit(&path, &Reason { reason }).await?;
                 self.wait_for_fence(wait.wait, order, &node).await
@@ -196,16 +202,6 @@ impl Session {
             Verb::Events { follow, about, since, limit } => self.events(follow, about, since, limit).await,
             Verb::Debug(DebugVerb::Bundle(bundling)) => self.bundle(&self.context, bundling).await,
             Verb::Context(_) | Verb::Completion { .. } | Verb::Man { .. } => Ok(ExitCode::SUCCESS),
-        }
-    }
-
-    /// Without a quorum any member's own memory is better than nothing, and the screen says what it is.
-    pub(crate) async fn read_status(&self) -> Result<Status, ClientError> {
-        match self.client.get("/v1/status").await {
-            Err(ClientError::Refused(problem)) if problem.code == Code::NoQuorum => {
-                self.client.get("/v1/status?local=true").await
-            }
-            answer => answer,
         }
     }
 
@@ -258,7 +254,7 @@ impl Session {
                 self.switch(&path(&name, "maintenance"), &Switch { on, reason, until }, force.force).await
             }
             NodeVerb::Drain { name, reason, shutdown, yes, force, wait } => {
-                self.confirm_node(&name, yes, "Its system is shut down, then it is fenced").await?;
+                self.confirm_node(&name, yes, "It will be shut down, then fenced").await?;
                 let node: NodeDetail = self.client.get(&format!("/v1/nodes/{}", segment(&name))).await?;
                 let (path, draining) = (path(&name, "drain"), Draining { reason, shutdown });
                 let committed: Committed =
@@ -282,7 +278,7 @@ impl Session {
             NodeVerb::Console(console) => console::attach(&self.client, &console).await,
             NodeVerb::Power(verb) => self.power(verb).await,
             NodeVerb::Nmi { name, reason, yes, wait } => {
-                let warning = "Its kernel dies; an instance on it fails over";
+                let warning = "Its kernel will crash, and its instance will fail over";
                 self.confirm_node(&name, yes, warning).await?;
                 let order = self.commit(&path(&name, "nmi"), &Reason { reason }).await?;
                 self.wait_for_hand(wait.wait, order, &name).await
@@ -301,7 +297,8 @@ impl Session {
             }
             PowerVerb::On { name, reason, wait } => (name, Powering { on: true, reason }, wait),
             PowerVerb::Off { name, reason, yes, wait } => {
-                self.confirm_node(&name, yes, "It is switched off at once, whatever it does").await?;
+                self.confirm_node(&name, yes, "It will be powered off immediately, without a shutdown")
+                    .await?;
                 (name, Powering { on: false, reason }, wait)
             }
         };
@@ -321,7 +318,7 @@ impl Session {
 
     pub(crate) async fn delete_node(&self, delete: NodeDelete) -> Done {
         let NodeDelete { name, reason, yes, force } = delete;
-        self.confirm_node(&name, yes, "It will not be watched, fenced or counted on any more").await?;
+        self.confirm_node(&name, yes, "It will no longer be monitored or used as a spare").await?;
         let path = format!("/v1/nodes/{}", segment(&name));
         let committed: Committed =
             self.order_gated(Method::DELETE, &path, &Reason { reason }, force.force).await?;
@@ -340,7 +337,7 @@ impl Session {
                 self.show_or_watch(watch, &path, screen).await
             }
             InstanceVerb::Evacuate { name, reason, yes, wait } => {
-                self.confirm_node_of(&name, yes, "Its node is fenced first").await?;
+                self.confirm_node_of(&name, yes, "Its node will be fenced first").await?;
                 let path = format!("/v1/instances/{}/evacuate", segment(&name));
                 let order = self.commit(&path, &Reason { reason }).await?;
                 self.wait_for_evacuation(wait.wait, order, &name).await
@@ -351,7 +348,7 @@ impl Session {
                 self.wait_for_backup(wait.wait, order, &name).await
             }
             InstanceVerb::Delete { name, reason, yes, force } => {
-                self.confirm_name(&name, yes, "Nothing will protect it any more")?;
+                self.confirm_name(&name, yes, "It will no longer be protected")?;
                 let path = format!("/v1/instances/{}", segment(&name));
                 let committed: Committed =
                     self.order_gated(Method::DELETE, &path, &Reason { reason }, force.force).await?;
@@ -391,17 +388,23 @@ impl Session {
                 self.show_or_watch(watch, "/v1/failovers", screen).await
             }
             FailoverVerb::Show { id, watch } => {
-                let path = format!("/v1/failovers/{}", segment(&id));
+                let path = format!("/v1/failovers/{}", failover_id(&id)?);
                 let screen = render::failover as fn(&FailoverDetail, &Screen) -> String;
                 self.show_or_watch(watch, &path, screen).await
             }
             FailoverVerb::Approve { instance, reason, wait } => {
                 let path = format!("/v1/instances/{}/approve", segment(&instance));
-                let order = self.commit(&path, &Reason { reason }).await?;
-                self.wait_for_approval(wait.wait, order, &instance).await
+                let mut order = self.commit(&path, &Reason { reason }).await;
+                if let Err(Failure::Cluster(ClientError::Refused(problem))) = &mut order
+                    && failover_id(&instance).is_ok()
+                {
+                    problem.hint =
+                        "approve takes an instance, not a failover id; see `hactl status`".to_owned();
+                }
+                self.wait_for_approval(wait.wait, order?, &instance).await
             }
             FailoverVerb::Cancel { id, reason } => {
-                self.order(&format!("/v1/failovers/{}/cancel", segment(&id)), &Reason { reason }).await
+                self.order(&format!("/v1/failovers/{}/cancel", failover_id(&id)?), &Reason { reason }).await
             }
         }
     }
@@ -451,10 +454,7 @@ impl Session {
             return self.follow(query).await;
         }
         let events: Events = self.client.get(&format!("/v1/events?{query}")).await?;
-        let screen = self.printer.screen();
-        let lines =
-            |events: &Events| events.events.iter().map(|event| render::event(event, &screen)).collect();
-        self.print(&events, lines)
+        self.print(&events, |events| render::events(&events.events, &self.printer.screen()))
     }
 
     /// Prints events as they happen; when a member goes away, goes on at another one after the last event seen.
@@ -462,15 +462,6 @@ impl Session {
         let mut feed = Feed::new(&self.client, query);
         while self.printer.print_event(&feed.next().await?)? == Reader::There {}
         Ok(ExitCode::SUCCESS)
-    }
-
-    pub(crate) async fn show<A: DeserializeOwned + Serialize>(
-        &self,
-        path: &str,
-        screen: impl Fn(&A, &Screen) -> String,
-    ) -> Done {
-        let answer: A = self.client.get(path).await?;
-        self.print(&answer, |answer| screen(answer, &self.printer.screen()))
     }
 
     async fn order(&self, path: &str, body: &impl Serialize) -> Done {
@@ -487,6 +478,12 @@ impl Session {
     pub(crate) fn print<A: Serialize>(&self, answer: &A, screen: impl Fn(&A) -> String) -> Done {
         self.printer.print(answer, screen)
     }
+}
+
+fn failover_id(text: &str) -> Result<policies::PlanId, Failure> {
+    text.parse().map_err(|_| {
+        Failure::Usage(format!("{text:?} is not a failover id (e.g. f123); see `hactl failover list`"))
+    })
 }
 
 /// A file, or standard input for `-`.

@@ -183,19 +183,21 @@ fn the_page_says_what_each_verb_prints() {
 fn every_verb_has_a_manual_page_and_is_completed() {
     let dir = tempfile::tempdir().unwrap();
     clap_mangen::generate_to(Cli::command(), dir.path()).unwrap();
-    let mut script = vec![];
-    clap_complete::generate(clap_complete::Shell::Bash, &mut Cli::command(), "hactl", &mut script);
-    let script = String::from_utf8(script).unwrap();
     for (path, verb) in leaves() {
+        let words: Vec<_> = format!("hactl {path} --").split(' ').map(Into::into).collect();
+        let at = words.len() - 1;
+        let offered =
+            clap_complete::engine::complete(&mut crate::complete::command(), words, at, None).unwrap();
         let page = dir.path().join(format!("hactl-{}.1", path.replace(' ', "-")));
         let text =
             std::fs::read_to_string(&page).unwrap_or_else(|error| panic!("{}: {error}", page.display()));
         assert!(text.contains("Example"), "{path}");
         for option in verb.get_arguments().filter_map(clap::Arg::get_long) {
             assert!(text.contains(&option.replace('-', "\\-")), "{path}: --{option} is not in its page");
-            assert!(script.contains(&format!("--{option}")), "{path}: --{option} is not completed");
+            assert!(
+                offered.iter().any(|it| *it.get_value() == *format!("--{option}")),
+                "{path}: --{option} is not completed"
+            );
         }
-        let case = format!("hactl__subcmd__{}", path.replace(['-', ' '], "__subcmd__"));
-        assert!(script.contains(&case), "{path} is not completed: {case}");
     }
 }

@@ -54,7 +54,7 @@ impl Session {
             Err(error) => return Err(error.into()),
             Ok(known) => {
                 return Err(Failure::Ended(format!(
-                    "{} is there already ({}); `hactl apply` changes it",
+                    "{} already exists ({}); `hactl apply` changes it",
                     add.name, known.record.state
                 )));
             }

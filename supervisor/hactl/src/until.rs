@@ -21,8 +21,9 @@ fn parse(text: &str, now: &Zoned) -> Result<Wall, String> {
         text.parse::<Time>().ok().and_then(|time| next(time, now))
     };
     let at = at.and_then(|at| u64::try_from(at.as_millisecond()).ok());
-    at.map(Wall)
-        .ok_or_else(|| format!("{text:?} is no time: give 2h, 06:00, 2026-11-26T06:00 or 2026-11-26T06:00Z"))
+    at.map(Wall).ok_or_else(|| {
+        format!("{text:?} is not a time; use 2h, 06:00, 2026-11-26T06:00 or 2026-11-26T06:00Z")
+    })
 }
 
 /// The next time that clocks here show this.
@@ -53,7 +54,7 @@ mod tests {
         assert_eq!(read("2026-12-01 06:00"), "2026-12-01T05:00:00Z");
         assert_eq!(read("2026-12-01T06:00:00Z"), "2026-12-01T06:00:00Z");
         for wrong in ["soon", "", "25:00", "-2h", "1969-01-01T00:00"] {
-            assert!(read(wrong).contains("is no time"), "{wrong}: {}", read(wrong));
+            assert!(read(wrong).contains("is not a time"), "{wrong}: {}", read(wrong));
         }
     }
 }

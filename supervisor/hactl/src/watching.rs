@@ -8,6 +8,7 @@ use crate::feed::Feed;
 use crate::output::Reader;
 use crate::render::Screen;
 use crate::run::{Done, Failure, Session};
+use crate::stale::Reading;
 use crate::still::Still;
 use crate::wait::{LOOK_AGAIN, may_pass};
 use serde::Serialize;
@@ -26,7 +27,10 @@ impl Session {
         screen: impl Fn(&A, &Screen) -> String,
     ) -> Done {
         match watch.watch {
-            true => self.watch(async || self.client.get::<A>(path).await, screen).await,
+            true => {
+                let screen = |it: &Reading<A>, on: &Screen| it.notice(on) + &screen(&it.answer, on);
+                self.watch(async || self.read(path).await, screen).await
+            }
             false => self.show(path, screen).await,
         }
     }

@@ -3,6 +3,7 @@
 //! Why it exists: the server, the client and the golden screens share one definition. What it never does: say how an
 //! answer is made; `facts.rs` does.
 
+use super::overview::Overview;
 use policies::{
     Armed, Because, Cause, Checked, Coverage, Event, InstanceId, InstanceRecord, LogIndex, MemberId, NodeId,
     NodeRecord, NodeState, NodeView, Order, Phase, Plan, PlanId, Policy, PolicyId, TenantId, Verdict, Wall,
@@ -165,6 +166,20 @@ pub struct Status {
     pub coverage: Option<CoverageTold>,
     /// Everything that is not as it should be, with the reason; empty if all is well.
     pub attention: Vec<Attention>,
+    /// Absent if the answering member's release has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overview: Option<Overview>,
+}
+
+impl Status {
+    /// How long ago the answering member last heard a majority of the voters; `None`: not since it started.
+    pub fn majority_age(&self) -> Option<policies::Millis> {
+        let voters = self.members.iter().filter(|it| it.voter);
+        let age = |it: &MemberLine| if it.id == self.answered_by { Some(0) } else { it.report_age_ms };
+        let mut ages: Vec<u64> = voters.clone().filter_map(age).collect();
+        ages.sort_unstable();
+        ages.get(voters.count() / 2).copied().map(policies::Millis)
+    }
 }
 
 /// Why no node is judged failed, if so many voters doubt themselves that the others are no majority.
@@ -184,6 +199,9 @@ pub struct Attention {
     pub about: String,
     /// What, and why nothing (more) happens.
     pub what: String,
+    /// What to do about it, for people.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
 }
 
 /// A node in a list.

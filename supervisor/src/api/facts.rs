@@ -205,7 +205,9 @@ impl Facts<'_> {
     /// Everything that is not as it should be.
     pub fn attention(&self) -> Vec<Attention> {
         let mut found = vec![];
-        let mut add = |about: String, what: String| found.push(Attention { about, what });
+        let mut add = |about: String, what: String| {
+            found.push(Attention { next: Some(self.next_step(&about)), about, what });
+        };
         for plan in self.state.running() {
             let why = plan.stuck.clone().map(|stuck| format!("stuck: {stuck}"));
             let waits = self.plan_waiting(plan.id);
@@ -258,8 +260,9 @@ impl Facts<'_> {
                 Verdict::Unknown | Verdict::Healthy,
             ) => {}
         }
-        if let Some(Order { by, reason, .. }) = &record.maintenance {
-            what.push(format!("in maintenance by {by}: {reason}"));
+        if let Some(Order { by, reason, until, .. }) = &record.maintenance {
+            let until = until.map(|at| format!(" until {}", crate::time::utc(at))).unwrap_or_default();
+            what.push(format!("in maintenance{until} by {by}: {reason}"));
         }
         if let Some(mismatch) = record.mismatch() {
             what.push(format!("its hardware is not as declared: {mismatch}"));

@@ -18,6 +18,7 @@ mod gate;
 mod inventory;
 mod members;
 mod openapi;
+pub mod overview;
 mod policy;
 mod power;
 mod problem;

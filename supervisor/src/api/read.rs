@@ -101,6 +101,7 @@ pub(super) async fn status(
 ) -> Result<Json<Status>, Problem> {
     let members = members::lines(&state);
     let coverage = coverage_if_leader(&state).await?;
+    let last_event_at = if local { last_event_at(&state).await } else { None };
     Ok(Json(facts(&state, &caller, |facts| Status {
         cluster: state.config.cluster.name.clone(),
         level: Some(facts.state.level.into()),
@@ -116,7 +117,20 @@ pub(super) async fn status(
         failovers: facts.failovers().into_iter().filter(|line| !line.phase.is_over()).collect(),
         coverage: coverage.as_ref().map(answers::CoverageTold::of),
         attention: facts.attention(),
+        overview: Some(facts.overview(coverage.as_ref(), last_event_at)),
     })))
+}
+
+/// A damaged history must not take the status with it.
+async fn last_event_at(state: &ApiState) -> Option<policies::Wall> {
+    let newest = raft_store::Query { limit: Some(1), ..Default::default() };
+    match state.store.history().query_seen(newest, |_| true).await {
+        Ok(events) => events.last().map(|event| event.at),
+        Err(error) => {
+            tracing::warn!(error = policies::causes(&error), "read the newest event");
+            None
+        }
+    }
 }
 
 /// All nodes.

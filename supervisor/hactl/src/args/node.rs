@@ -5,32 +5,35 @@ use clap::{Args, Subcommand, ValueEnum};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PowerVerb {
-    /// What its fencing devices say just now.
+    /// Read the power state from each fence device.
     #[command(after_help = "Example:\n  hactl node power status node-3")]
     Status {
-        /// The node.
+        /// Node name.
         name: String,
     },
-    /// Switch it on: a free spare, or a node in maintenance. What is quarantined must be released first.
+    /// Power on a free spare or a node in maintenance.
+    ///
+    /// A quarantined node must be released first.
     #[command(after_help = "Example:\n  hactl node power on node-3 --reason 'new DIMMs are in' --wait")]
     On {
-        /// The node.
+        /// Node name.
         name: String,
-        /// Why; kept for ever.
+        /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
         #[command(flatten)]
         wait: Wait,
     },
-    /// Switch it off at once, and see it off: a free spare, a quarantined node, or a node in maintenance. What carries an
-    /// instance and is in service is drained instead (`node drain`).
+    /// Power off a node immediately, without a shutdown.
+    ///
+    /// For free spares, quarantined nodes and nodes in maintenance. Use `node drain` for a node in service.
     #[command(
         after_help = "Example:\n  hactl node power off node-3 --reason 'new DIMMs' --wait\n  hactl node power off node-3 --reason 'new DIMMs' --yes node-3"
     )]
     Off {
-        /// The node.
+        /// Node name.
         name: String,
-        /// Why; kept for ever.
+        /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
         #[command(flatten)]
@@ -42,9 +45,9 @@ pub(crate) enum PowerVerb {
 
 #[derive(Debug, Args)]
 pub(crate) struct NodeDelete {
-    /// The node.
+    /// Node name.
     pub(crate) name: String,
-    /// Why; kept for ever.
+    /// Reason, recorded in the event log.
     #[arg(long)]
     pub(crate) reason: String,
     #[command(flatten)]
@@ -55,20 +58,17 @@ pub(crate) struct NodeDelete {
 
 #[derive(Debug, Args)]
 pub(crate) struct NodeRelease {
-    /// The node.
+    /// Node name.
     pub(crate) name: String,
-    /// Why it may run again.
+    /// Why it is safe to use again; recorded in the event log.
     #[arg(long)]
     pub(crate) reason: String,
     #[command(flatten)]
     pub(crate) wait: Wait,
 }
 
-/// On or off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum OnOff {
-    /// Hands off.
     On,
-    /// Hands on again.
     Off,
 }

@@ -1,6 +1,6 @@
 //! What would happen: the plan of a policy, the coverage of losses.
 
-use super::{Screen, Tone, table};
+use super::{Screen, Tone};
 use policies::{
     Changed, Checked, Concession, Cover, Coverage, Fate, InstanceId, Loss, LossTold, NodeId, PolicyId,
     Preview, Unable, given_up,
@@ -13,10 +13,10 @@ pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -
     let Preview { version, new, changes, instances, protected, verdicts, fences, covers, losses, unable } =
         preview;
     if preview.is_nothing() {
-        return format!("Policy {name} is so already; nothing would change.\n");
+        return format!("Policy {name} already has these values; nothing would change.\n");
     }
     let mut text = match new {
-        true => format!("Policy {name} would be new.\n"),
+        true => format!("Policy {name} would be created.\n"),
         false => format!("Policy {name} at version {version} protects {instances} instances.\n"),
     };
     let mut part = |title: &str, lines: Vec<String>| {
@@ -27,11 +27,11 @@ pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -
     };
     part("Keys", changes.iter().map(ToString::to_string).collect());
     part("Instances that another policy would protect", both(protected, ToString::to_string));
-    part("Nodes that would be judged otherwise now", both(verdicts, ToString::to_string));
-    part("Nodes that would be treated otherwise now", both(fences, |fate| fate_told(fate, screen)));
-    part("Instances that would have another spare", both(covers, |cover| cover_told(cover, screen)));
-    part("Losses that would be covered otherwise", both(losses, |loss| loss_told(loss, screen)));
-    part("What providers cannot do", unable.iter().map(ToString::to_string).collect());
+    part("Nodes whose health would change", both(verdicts, ToString::to_string));
+    part("Nodes whose fencing would change", both(fences, |fate| fate_told(fate, screen)));
+    part("Instances whose spare would change", both(covers, |cover| cover_told(cover, screen)));
+    part("Failure domains whose coverage would change", both(losses, |loss| loss_told(loss, screen)));
+    part("Not supported by providers", unable.iter().map(ToString::to_string).collect());
     if protected.is_empty()
         && verdicts.is_empty()
         && fences.is_empty()
@@ -40,17 +40,14 @@ pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -
     {
         text.push_str("\nNo instance, node, failover or spare would be affected at this moment.\n");
     }
-    text.push_str(&format!(
-        "\n`hactl policy set {name} ... --check {version}` sets it, if nobody changes it meanwhile.\n"
-    ));
-    text
+    text.push_str(&format!("\nApply it with `hactl policy set {name} ... --check {version}`.\n"));
+    screen.fit(&text)
 }
 
 /// `hactl policy lint`: what policies want and providers cannot do.
 pub(crate) fn policy_lint(unable: &[Unable], screen: &Screen) -> String {
     if unable.is_empty() {
-        return "Nothing that policies want of volumes is known to be more than their storage can.\n"
-            .to_owned();
+        return "No problems found.\n".to_owned();
     }
     unable.iter().map(|it| format!("{}\n", screen.tint(Tone::Careful, &it.to_string()))).collect()
 }
@@ -74,7 +71,7 @@ fn cover_told(cover: &Cover, screen: &Screen) -> String {
     match cover {
         Cover::Spare(node) => screen.tint(Tone::Good, node.as_str()),
         Cover::Lesser { spare, gives_up } => lesser(spare, gives_up, screen),
-        Cover::Moving(plan) => screen.tint(Tone::Careful, &format!("moving by failover {plan}")),
+        Cover::Moving(plan) => screen.tint(Tone::Careful, &format!("failover {plan} in progress")),
         Cover::Uncovered(why) => screen.tint(Tone::Bad, &format!("none ({why})")),
     }
 }
@@ -86,7 +83,7 @@ fn lesser(spare: &NodeId, gives_up: &[Concession], screen: &Screen) -> String {
 fn loss_told(loss: &LossTold, screen: &Screen) -> String {
     let LossTold { covered, of, held } = loss;
     match held {
-        Some(held) => screen.tint(Tone::Bad, &format!("held ({held})")),
+        Some(held) => screen.tint(Tone::Bad, &format!("no, automatic fencing would stop ({held})")),
         None if covered == of => screen.tint(Tone::Good, &format!("all {of} instances")),
         None => screen.tint(Tone::Bad, &format!("{covered} of {of} instances")),
     }
@@ -96,12 +93,12 @@ fn loss_told(loss: &LossTold, screen: &Screen) -> String {
 pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
     let row = |(name, cover): (&InstanceId, &Cover)| vec![name.to_string(), cover_told(cover, screen)];
     let instances = coverage.instances.iter().map(row).collect();
-    let mut text = table(&["INSTANCE", "SPARE"], instances, "No instances are described yet.");
+    let mut text = screen.table(&["INSTANCE", "SPARE"], instances, "No instances yet.");
     if !coverage.losses.is_empty() {
         let row =
             |(domain, loss): (&String, &Loss)| vec![domain.clone(), loss_told(&LossTold::of(loss), screen)];
         let losses = coverage.losses.iter().map(row).collect();
-        text.push_str(&format!("\n{}", table(&["LOSS OF", "COVERED"], losses, "")));
+        text.push_str(&format!("\n{}", screen.table(&["LOSS OF", "COVERED"], losses, "")));
     }
     if !coverage.fences.is_empty() {
         text.push_str(&format!(
@@ -115,23 +112,23 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
     if !coverage.troubles.is_empty() {
         text.push_str(&format!(
             "\n{}\n",
-            screen.tint(Tone::Strong, "What failovers would need and is not fine")
+            screen.tint(Tone::Strong, "Problems with ports, volumes and boot images")
         ));
         let line = |checked: &Checked| format!("  {}\n", super::checked(checked, screen));
         text.extend(coverage.troubles.iter().map(line));
     }
-    text
+    screen.fit(&text)
 }
 
 /// `hactl coverage --losing rack/r1`.
 pub(crate) fn losing(domain: &str, loss: &Loss, screen: &Screen) -> String {
-    let mut text = format!("Losing {domain} is covered: {}\n", loss_told(&LossTold::of(loss), screen));
+    let mut text = format!("Covered if {domain} is lost: {}\n", loss_told(&LossTold::of(loss), screen));
     let spare = |name: &InstanceId, spare: &Option<NodeId>| match (spare, loss.gives_up.get(name)) {
         (Some(spare), None) => screen.tint(Tone::Good, spare.as_str()),
         (Some(spare), Some(gives_up)) => lesser(spare, gives_up, screen),
         (None, _) => screen.tint(Tone::Bad, "none is left"),
     };
     let rows = loss.spares.iter().map(|(name, node)| vec![name.to_string(), spare(name, node)]).collect();
-    text.push_str(&table(&["INSTANCE", "SPARE"], rows, "No instance runs there."));
-    text
+    text.push_str(&screen.table(&["INSTANCE", "SPARE"], rows, "No instance runs there."));
+    screen.fit(&text)
 }

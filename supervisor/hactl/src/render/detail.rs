@@ -1,5 +1,6 @@
 //! One thing in full: a node, an instance, a failover, a policy, an explanation, an event.
 
+use super::layout::one_line;
 use super::{Screen, Tone, failovers, or_dash};
 use crate::archive::BundleContents;
 use crate::context::ContextDetail;
@@ -17,6 +18,10 @@ use supervisor::time;
 /// Orders by hand that `hactl node show` shows, the newest; `-o json` has all that are kept.
 const BY_HAND_SHOWN_MAX: usize = 5;
 
+const LABEL_WIDTH: usize = 13;
+/// Keeps events aligned that are printed one at a time, unless their names are long.
+const SUBJECT_WIDTH_MIN: usize = 18;
+
 /// A screen of `Name  value` lines; a value of several lines is indented under its name.
 struct Sheet {
     text: String,
@@ -29,10 +34,10 @@ impl Sheet {
 
     fn line(&mut self, name: &str, value: impl AsRef<str>) {
         let mut lines = value.as_ref().lines();
-        self.text.push_str(format!("{name:<13}{}", lines.next().unwrap_or("-")).trim_end());
+        self.text.push_str(format!("{name:<LABEL_WIDTH$}{}", lines.next().unwrap_or("-")).trim_end());
         self.text.push('\n');
         for line in lines {
-            self.text.push_str(format!("{:<13}{line}", "").trim_end());
+            self.text.push_str(format!("{:<LABEL_WIDTH$}{line}", "").trim_end());
             self.text.push('\n');
         }
     }
@@ -48,7 +53,7 @@ impl Sheet {
 /// `hactl context show`: paths, never what is in them.
 pub(crate) fn context(detail: &ContextDetail, screen: &Screen) -> String {
     let mut sheet = Sheet::new();
-    let name = detail.name.clone().unwrap_or_else(|| "without a name".to_owned());
+    let name = detail.name.clone().unwrap_or_else(|| "(unnamed)".to_owned());
     sheet.line("Context", screen.tint(Tone::Strong, &name));
     sheet.line("File", detail.file.display().to_string());
     sheet.line("Current", if detail.current { "yes" } else { "no" });
@@ -57,7 +62,7 @@ pub(crate) fn context(detail: &ContextDetail, screen: &Screen) -> String {
     for (name, path) in [("Certificate", &detail.cert), ("Key", &detail.key), ("Token", &detail.token_file)] {
         sheet.lines(name, path.iter().map(|path| path.display().to_string()));
     }
-    sheet.text
+    screen.fit(&sheet.text)
 }
 
 /// `hactl debug bundle`: what is in the archive, and what is not.
@@ -93,6 +98,7 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     sheet.line("Policy", or_dash(detail.policy.as_ref().map(ToString::to_string)));
     if let Some(order) = &record.maintenance {
         sheet.line("Maintenance", format!("{}: {}, {}", order.by, order.reason, screen.at(order.at)));
+        sheet.lines("Until", order.until.map(|until| screen.at(until)));
     }
     sheet.lines("Domains", pairs(&described.domains));
     sheet.lines("Labels", pairs(&described.labels));
@@ -101,7 +107,7 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     if let Some(mismatch) = record.mismatch() {
         sheet.line("Mismatch", screen.tint(Tone::Bad, &mismatch));
     }
-    let no_guid = "not known: it cannot be checked that the BMC is this node's";
+    let no_guid = "no GUID set, so the BMC cannot be verified as this node's";
     sheet.line(
         "Identity",
         described.identity.guid.as_deref().map_or(no_guid.to_owned(), |guid| format!("GUID {guid}")),
@@ -112,7 +118,7 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     let levels = described.fencing.iter().zip(1..);
     let levels: Vec<String> =
         levels.map(|(device, level)| format!("level {level}: {}", self::device(device))).collect();
-    let none = vec!["none: it cannot be fenced by power".to_owned()];
+    let none = vec!["no fence device".to_owned()];
     sheet.lines("Fencing", if levels.is_empty() { none } else { levels });
     sheet.lines("Fence check", detail.view.fence.iter().map(|it| super::fence::readiness(it, screen)));
     sheet.lines("Drill", record.drill.iter().map(|it| format!("{}, {}", screen.at(it.order.at), it.stage)));
@@ -121,7 +127,7 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     sheet.line("Initiator", or_dash(described.initiator.clone()));
     if !described.boot_macs.is_empty() {
         let macs: Vec<String> = described.boot_macs.iter().map(ToString::to_string).collect();
-        sheet.line("Boots by", macs.join(" "));
+        sheet.line("Boot MACs", macs.join(" "));
     }
     sheet.lines(
         "Probe",
@@ -131,15 +137,15 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
             .iter()
             .map(|to| format!("TCP {to}"))
             .chain(described.probe.icmp.iter().map(|to| format!("ICMP {to}")))
-            .chain(described.probe.bmc_watchdog.then(|| "its BMC's watchdog".to_owned()))
+            .chain(described.probe.bmc_watchdog.then(|| "BMC watchdog".to_owned()))
             .chain(described.probe.http.iter().map(|to| format!("HTTP {to}"))),
     );
     sheet.line(
         "Agent",
-        if described.agent_key.is_some() { "with key" } else { "none: watched by probes only" },
+        if described.agent_key.is_some() { "key set" } else { "none; monitored by probes only" },
     );
     sheet.lines(
-        "By hand",
+        "Manual",
         record.by_hand.iter().rev().take(BY_HAND_SHOWN_MAX).map(|done| by_hand(done, screen)),
     );
     sheet.lines("Seen", detail.view.sights.iter().map(|(member, sight)| format!("{member}: {sight}")));
@@ -154,15 +160,14 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     let committed = record.withheld.as_slice();
     let waiting = if detail.view.waiting.is_empty() { committed } else { &detail.view.waiting };
     sheet.lines("Waiting", waiting.iter().map(ToString::to_string));
-    sheet.text
+    screen.fit(&sheet.text)
 }
 
 fn device(device: &FenceDevice) -> String {
-    let boots =
-        |device: &Option<BootDevice>| device.map_or(String::new(), |it| format!(", powers on from {it}"));
+    let boots = |device: &Option<BootDevice>| device.map_or(String::new(), |it| format!(", boots from {it}"));
     match device {
         FenceDevice::Ipmi { address, user, cipher_suite, boot_device, password: _, console } => {
-            let console = if *console { ", its console is listened to" } else { "" };
+            let console = if *console { ", console captured" } else { "" };
             let boots = boots(boot_device);
             format!("IPMI at {address} as {user}, cipher suite {cipher_suite}{boots}{console}")
         }
@@ -183,7 +188,7 @@ fn device(device: &FenceDevice) -> String {
 
 fn by_hand(done: &ByHand, screen: &Screen) -> String {
     let ByHand { order: Order { by, reason, .. }, intent } = done;
-    let end = intent.end.as_ref().map_or("under way".to_owned(), |(outcome, _)| outcome_text(outcome));
+    let end = intent.end.as_ref().map_or("in progress".to_owned(), |(outcome, _)| outcome_text(outcome));
     format!("{}  {} - {end}; {by}: {reason}", screen.at(intent.at), intent.action)
 }
 
@@ -200,9 +205,9 @@ pub(crate) fn power(power: &NodePower, screen: &Screen) -> String {
         sheet.line(&format!("Level {}", level + 1), value);
     }
     if power.levels.is_empty() {
-        sheet.line("Power", "not known: it has no fencing device that could be asked");
+        sheet.line("Power", "unknown: no fence device");
     }
-    sheet.text
+    screen.fit(&sheet.text)
 }
 
 /// `hactl instance show`.
@@ -234,9 +239,9 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     sheet.lines("Waiting", detail.line.waiting.clone());
     sheet.lines("Backups", record.backups.iter().rev().map(|backup| self::backup(backup, screen)));
     if !detail.failovers.is_empty() {
-        sheet.lines("Failovers", [failovers(&detail.failovers, screen)]);
+        sheet.lines("Failovers", [failovers(&detail.failovers, &screen.inset(LABEL_WIDTH))]);
     }
-    sheet.text
+    screen.fit(&sheet.text)
 }
 
 /// `hactl failover show`.
@@ -266,23 +271,24 @@ pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
             Some((outcome, at)) => {
                 format!("{} (took {})", outcome_text(outcome), time::length(at.since(intent.at)))
             }
-            None => "under way".to_owned(),
+            None => "in progress".to_owned(),
         };
         let begun = after(intent.at.since(plan.at));
         format!("{}  {begun:>8}  {} - {end}", time::clock(intent.at, &screen.zone), intent.action)
     });
     sheet.lines("Steps", steps);
     sheet.lines("Snapshots", plan.intents.iter().filter_map(snapshot));
-    sheet.lines("BMC told", plan.intents.iter().flat_map(Intent::told).cloned());
-    sheet.text
+    sheet.lines("BMC report", plan.intents.iter().flat_map(Intent::told).cloned());
+    screen.fit(&sheet.text)
 }
 
 /// One backup, and what was kept of each volume.
 fn backup(backup: &Backup, screen: &Screen) -> String {
     let Order { by, reason, at, .. } = &backup.order;
     let (kept, of) = (backup.kept(), backup.actions.len());
-    let state = if backup.is_over() { "" } else { ", under way" };
-    let head = format!("{}  {}: {kept} of {of} kept{state}; {by}: {reason}", screen.at(*at), backup.id);
+    let state = if backup.is_over() { "" } else { ", in progress" };
+    let head =
+        format!("{}  {}: {kept} of {of} volumes saved{state}; {by}: {reason}", screen.at(*at), backup.id);
     let ends = backup.intents.iter().filter_map(snapshot).map(|line| format!("  {line}"));
     std::iter::once(head).chain(ends).collect::<Vec<_>>().join("\n")
 }
@@ -293,8 +299,8 @@ fn snapshot(intent: &Intent) -> Option<String> {
     let what = match &intent.end {
         Some((Outcome::Done(_), _)) => name.to_string(),
         Some((Outcome::Refused(refusal), _)) => format!("none, {refusal}"),
-        Some((Outcome::Unknown(doubt), _)) => format!("perhaps {name}, {doubt}"),
-        None => format!("{name} is under way"),
+        Some((Outcome::Unknown(doubt), _)) => format!("{name} may exist, {doubt}"),
+        None => format!("{name} is in progress"),
     };
     Some(format!("{volume} at {provider}: {what}"))
 }
@@ -324,9 +330,8 @@ pub(crate) fn effective_policy(effective: &EffectivePolicy) -> Result<String, to
     let other = |other: &OtherPolicy| {
         format!("# less specific: {}, which applies to {}\n", other.name, other.applies)
     };
-    let other_if_named = |other: &OtherPolicy| {
-        format!("# not asked for: {}, which applies to {}\n", other.name, other.applies)
-    };
+    let other_if_named =
+        |other: &OtherPolicy| format!("# overridden: {}, which applies to {}\n", other.name, other.applies);
     let others: String = match because {
         Because::Named => others.iter().map(other_if_named).collect(),
         Because::Applies(_) | Because::Default => others.iter().map(other).collect(),
@@ -339,13 +344,13 @@ pub(crate) fn policy_history(versions: &[PolicyVersion], screen: &Screen) -> Str
     let mut text = String::new();
     for version in versions {
         let became = match version.became {
-            Became::InForce => screen.tint(Tone::Good, "in force"),
+            Became::InForce => screen.tint(Tone::Good, "current"),
             Became::Replaced => "replaced".to_owned(),
             Became::Deleted => screen.tint(Tone::Careful, "deleted"),
         };
         let Order { by, reason, at, .. } = &version.order;
         let when = match version.version.0 {
-            0 => "from the beginning".to_owned(),
+            0 => "built in".to_owned(),
             _ => format!("{}, {}", screen.at(*at), by),
         };
         let head = screen.tint(Tone::Strong, &format!("version {}", version.version));
@@ -354,17 +359,17 @@ pub(crate) fn policy_history(versions: &[PolicyVersion], screen: &Screen) -> Str
             text.push_str(&format!("    {change}\n"));
         }
     }
-    text
+    screen.fit(&text)
 }
 
 /// `hactl explain`.
 pub(crate) fn explanation(explanation: &Explanation, screen: &Screen) -> String {
     let mut text = format!("{}\n", screen.tint(Tone::Strong, &explanation.answer));
     match explanation.waiting.as_slice() {
-        [] => text.push_str("It waits for nothing.\n"),
-        [one] => text.push_str(&format!("{} {one}\n", screen.tint(Tone::Careful, "It waits:"))),
+        [] => text.push_str("Nothing is pending.\n"),
+        [one] => text.push_str(&format!("{} {one}\n", screen.tint(Tone::Careful, "Waiting:"))),
         many => {
-            text.push_str(&format!("{}\n", screen.tint(Tone::Careful, "It waits:")));
+            text.push_str(&format!("{}\n", screen.tint(Tone::Careful, "Waiting:")));
             text.extend(many.iter().map(|reason| format!("  {reason}\n")));
         }
     }
@@ -379,13 +384,21 @@ pub(crate) fn explanation(explanation: &Explanation, screen: &Screen) -> String 
             text.push_str(format!("  {at:<12}  {}\n", line.text).trim_start_matches('\n'));
         }
     }
-    text
+    screen.fit(&text)
 }
 
-/// `hactl events`: one event a line.
-pub(crate) fn event(event: &Event, screen: &Screen) -> String {
-    let about = event.about.join(" ");
-    format!("{}  {:<24}  {}\n", time::local(event.at, &screen.zone), about, event.text)
+/// `hactl events`: each with its main subject; `-o wide` has all subjects.
+pub(crate) fn events(events: &[Event], screen: &Screen) -> String {
+    let about = |event: &Event| match screen.wide {
+        true => event.about.join(" "),
+        false => or_dash(event.about.first().cloned()),
+    };
+    let width = events.iter().map(|event| about(event).len()).fold(SUBJECT_WIDTH_MIN, usize::max);
+    let line = |event: &Event| {
+        let at = time::local(event.at, &screen.zone);
+        screen.fit(&format!("{at}  {:<width$}  {}", about(event), one_line(&event.text)))
+    };
+    events.iter().map(line).collect()
 }
 
 /// Answer to an order.

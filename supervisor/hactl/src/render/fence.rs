@@ -29,7 +29,7 @@ pub(crate) fn node_check(check: &NodeCheck, screen: &Screen) -> String {
         (true, false) => (Tone::Careful, "can be fenced, but needs the fixes above"),
         (false, _) => (Tone::Bad, "cannot be fenced"),
     };
-    text + &screen.tint(tone, &format!("{name} {verdict}.")) + "\n"
+    screen.fit(&(text + &screen.tint(tone, &format!("{name} {verdict}."))))
 }
 
 /// What was read; nothing if the device could not be.

@@ -1,33 +1,33 @@
 //! What a cloud has, against what is described: `hactl openstack import` and `hactl openstack drift`.
 
-use super::{Screen, Tone, or_dash, table};
+use super::{Screen, Tone, or_dash};
 use supervisor::api::{DifferenceLine, How, ProviderInventory, RemarkLine};
 
 /// `hactl openstack import`: all differences, what was left out and what to do next.
 pub(crate) fn import(found: &ProviderInventory, screen: &Screen) -> String {
     let ProviderInventory { provider, nodes, differences, .. } = found;
-    let none = format!("{provider} has {nodes} nodes, and nothing of them is new or other than described.");
-    let mut text = table(&HEADERS, rows(differences.iter(), screen), &none);
+    let none = format!("{provider} has {nodes} nodes; there is nothing to import.");
+    let mut text = screen.table(&HEADERS, rows(differences.iter(), screen), &none);
     text.push_str(&remarks("Left out", &found.left_out));
     text.push_str(&remarks("Notes", &found.notes));
     text.push_str(&next(found));
-    text
+    screen.fit(&text)
 }
 
 /// `hactl openstack drift`: what is described and is other at the cloud, or gone.
 pub(crate) fn drift(found: &ProviderInventory, screen: &Screen) -> String {
     let ProviderInventory { provider, nodes, differences, .. } = found;
     let drifted = differences.iter().filter(|line| line.how != How::New);
-    let none = format!("{provider} has {nodes} nodes; what is described of them is so.");
-    let mut text = table(&HEADERS, rows(drifted, screen), &none);
+    let none = format!("{provider} has {nodes} nodes; the inventory matches.");
+    let mut text = screen.table(&HEADERS, rows(drifted, screen), &none);
     text.push_str(&remarks("Notes", &found.notes));
     if found.drifted() > 0 {
         text.push_str(&format!("\n{}", other(found)));
     }
-    text
+    screen.fit(&text)
 }
 
-const HEADERS: [&str; 5] = ["OBJECT", "DIFFERENCE", "KEY", "DESCRIBED", "AT THE CLOUD"];
+const HEADERS: [&str; 5] = ["OBJECT", "DIFFERENCE", "KEY", "INVENTORY", "CLOUD"];
 
 fn rows<'a>(lines: impl Iterator<Item = &'a DifferenceLine>, screen: &Screen) -> Vec<Vec<String>> {
     let row = |line: &DifferenceLine| {
@@ -58,11 +58,11 @@ fn next(found: &ProviderInventory) -> String {
     let provider = &found.provider;
     let mut text = String::new();
     match (&found.refused, nodes + instances) {
-        (Some(why), _) => text.push_str(&format!("\nWhat is new cannot be described as it is: {why}\n")),
+        (Some(why), _) => text.push_str(&format!("\nThe new objects cannot be imported: {why}\n")),
         (None, 0) => {}
         (None, _) => text.push_str(&format!(
-            "\nNext: `hactl openstack import {provider} --apply` (with the same --spares) describes what is new: {nodes} nodes, {instances} instances.\n\
-             `--document` prints it for `hactl apply -f`, to be looked at or completed first.\n"
+            "\nNext: `hactl openstack import {provider} --apply` (with the same --spares) adds {nodes} nodes, {instances} instances.\n\
+             `--document` prints them for review and `hactl apply -f`.\n"
         )),
     }
     if found.drifted() > 0 {
@@ -74,8 +74,8 @@ fn next(found: &ProviderInventory) -> String {
 fn other(found: &ProviderInventory) -> String {
     let provider = &found.provider;
     format!(
-        "What is other stays as described until somebody takes it: `hactl openstack import {provider} --apply --change OBJECT`.\n\
-         What is gone is deleted by hand (`hactl instance delete`, `hactl node delete`); `node` is changed by a failover only.\n"
+        "To accept a change from the cloud: `hactl openstack import {provider} --apply --change OBJECT`.\n\
+         Remove objects that are gone with `hactl instance delete` or `hactl node delete`. Only a failover changes `node`.\n"
     )
 }
 
@@ -135,13 +135,10 @@ mod tests {
         golden("openstack_drift", &drift(&found(), &screen()));
         let why = "initiator iqn.x is claimed by both node/bm-4 and node/bm-5";
         let refused = ProviderInventory { refused: Some(why.to_owned()), ..found() };
-        assert!(import(&refused, &screen()).contains("cannot be described as it is: initiator iqn.x"));
+        assert!(import(&refused, &screen()).contains("cannot be imported: initiator iqn.x"));
         let (differences, additions) = (vec![], Documents::default());
         let same = ProviderInventory { differences, additions, left_out: vec![], notes: vec![], ..found() };
-        assert_eq!(
-            import(&same, &screen()),
-            "cloud has 12 nodes, and nothing of them is new or other than described.\n"
-        );
-        assert_eq!(drift(&same, &screen()), "cloud has 12 nodes; what is described of them is so.\n");
+        assert_eq!(import(&same, &screen()), "cloud has 12 nodes; there is nothing to import.\n");
+        assert_eq!(drift(&same, &screen()), "cloud has 12 nodes; the inventory matches.\n");
     }
 }

@@ -1,6 +1,6 @@
 //! Lists: one line for each thing, the same columns always. `-o wide` has more of them, before the last ones.
 
-use super::{Screen, Tone, or_dash, table};
+use super::{Screen, Tone, or_dash};
 use crate::context::ContextDetail;
 use policies::{After, Millis, NodeState, Verdict};
 use std::collections::BTreeMap;
@@ -33,10 +33,10 @@ pub(crate) fn nodes(nodes: &[NodeLine], screen: &Screen) -> String {
         let first = vec![node.name.to_string(), state, verdict(&node.verdict, screen), power, instance];
         columns(screen, first, node_wide(node, screen), vec![or_dash(Some(node.waiting.join("; ")))])
     };
-    let none = "No nodes are described yet; `hactl apply -f FILE` describes them.";
+    let none = "No nodes yet. Add them with `hactl apply -f FILE`.";
     let first = vec!["NAME", "STATE", "HEALTH", "POWER", "INSTANCE"];
     let wide = vec!["PLAN", "JUDGED", "AGENT", "FENCING", "SERIAL", "DOMAINS", "LABELS"];
-    table(&columns(screen, first, wide, vec!["WAITING"]), nodes.iter().map(row).collect(), none)
+    screen.table(&columns(screen, first, wide, vec!["WAITING"]), nodes.iter().map(row).collect(), none)
 }
 
 fn node_wide(node: &NodeLine, screen: &Screen) -> Vec<String> {
@@ -84,7 +84,7 @@ pub(crate) fn instances(instances: &[InstanceLine], screen: &Screen) -> String {
     let first = vec!["NAME", "NODE", "HEALTH", "EPOCH", "POLICY", "FAILOVER"];
     let wide = vec!["VLANS", "VOLUMES", "BOOT", "NEEDS", "TENANT", "LABELS"];
     let headers = columns(screen, first, wide, vec!["WAITING"]);
-    table(&headers, instances.iter().map(row).collect(), "No instances are described yet.")
+    screen.table(&headers, instances.iter().map(row).collect(), "No instances yet.")
 }
 
 /// `hactl failover list`.
@@ -115,7 +115,7 @@ pub(crate) fn failovers(failovers: &[FailoverLine], screen: &Screen) -> String {
     let first = vec!["ID", "INSTANCE", "FROM", "TO", "PHASE", "TOOK", "BEGAN"];
     let last = if screen.wide { vec!["CAUSE", "WAITING"] } else { vec!["CAUSE"] };
     let headers = columns(screen, first, vec!["IN-PHASE-SINCE"], last);
-    table(&headers, failovers.iter().map(row).collect(), "There has been no failover.")
+    screen.table(&headers, failovers.iter().map(row).collect(), "No failovers yet.")
 }
 
 /// `hactl member list`.
@@ -127,8 +127,10 @@ pub(crate) fn members(members: &Members, screen: &Screen) -> String {
             (false, false) => "learner".to_owned(),
         };
         let report = match (member.id == members.answered_by, member.report_age_ms) {
-            (true, _) => "(answers)".to_owned(),
+            (true, _) => "(self)".to_owned(),
             (false, Some(age)) => format!("{} ago", time::length(Millis(age))),
+            // Learners send no reports.
+            (false, None) if !member.voter => or_dash(None),
             (false, None) => screen.tint(Tone::Careful, "never"),
         };
         let first = vec![
@@ -147,8 +149,12 @@ pub(crate) fn members(members: &Members, screen: &Screen) -> String {
         columns(screen, first, vec![without], vec![or_dash(member.doubt.clone())])
     };
     let first = vec!["ID", "ROLE", "DOMAIN", "ADDRESS", "API", "REPORT", "BEHIND"];
-    let headers = columns(screen, first, vec!["WITHOUT-IT"], vec!["DOUBT"]);
-    table(&headers, members.members.iter().map(row).collect(), "This member belongs to no cluster yet.")
+    let headers = columns(screen, first, vec!["WITHOUT-IT"], vec!["PROBLEM"]);
+    screen.table(
+        &headers,
+        members.members.iter().map(row).collect(),
+        "This member belongs to no cluster yet.",
+    )
 }
 
 /// `hactl policy list`.
@@ -186,7 +192,7 @@ pub(crate) fn policies(policies: &[PolicyDetail], screen: &Screen) -> String {
         "HOLD-ABOVE-FAILED",
     ];
     let headers = columns(screen, first, wide, vec![]);
-    table(&headers, policies.iter().map(row).collect(), "There are no policies.")
+    screen.table(&headers, policies.iter().map(row).collect(), "There are no policies.")
 }
 
 /// `hactl context list`.
@@ -202,7 +208,7 @@ pub(crate) fn contexts(contexts: &[ContextDetail], screen: &Screen) -> String {
         columns(screen, first, wide, vec![])
     };
     let headers = columns(screen, vec!["CURRENT", "NAME", "ENDPOINTS"], vec!["CA", "CERT", "TOKEN"], vec![]);
-    table(&headers, contexts.iter().map(row).collect(), "The file names no context.")
+    screen.table(&headers, contexts.iter().map(row).collect(), "The file names no context.")
 }
 
 /// `rack=r1,pdu=p2`: one word, so that columns stay aligned for `awk`.

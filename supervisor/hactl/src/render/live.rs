@@ -88,12 +88,11 @@ fn title(status: &Status, screen: &Screen) -> Line<'static> {
 /// What everything below is to be read with.
 fn doubts(live: &Live, screen: &Screen) -> Vec<Line<'static>> {
     let status = &live.status;
-    let local = status
-        .local
-        .then(|| format!("Only member {} answers, from its own memory: no quorum.", status.answered_by.0));
-    let old = live.trouble.as_ref().map(|why| format!("This is old: {why}"));
+    let local = status.local.then(|| status::stale_notice(status, &Screen { width: None, ..screen.clone() }));
+    let local = local.and_then(|notice| notice.lines().next().map(str::to_owned));
+    let old = live.trouble.as_ref().map(|why| format!("Stale: {why}"));
     let acting = status.not_acting.as_ref().map(|why| format!("Not acting: {why}"));
-    let judging = status.not_judging.as_ref().map(|why| format!("Not judging: {why}"));
+    let judging = status.not_judging.as_ref().map(|why| format!("Failure detection suspended: {why}"));
     let said = [old, local, acting, judging].into_iter().flatten();
     said.map(|text| Line::from(Span::styled(text, style(Tone::Bad, screen)))).collect()
 }
@@ -152,7 +151,7 @@ fn names(word: &str, there: &[&NodeLine], screen: &Screen, width: usize) -> Line
 }
 
 fn under_way(status: &Status, screen: &Screen, max: usize) -> Vec<Line<'static>> {
-    let mut lines = vec![heading("Failovers under way", screen)];
+    let mut lines = vec![heading("Failovers in progress", screen)];
     if status.failovers.is_empty() {
         lines.push(Line::from("  none"));
         return lines;

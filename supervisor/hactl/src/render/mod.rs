@@ -7,6 +7,7 @@ mod beforehand;
 mod detail;
 mod fence;
 mod inventory;
+mod layout;
 mod list;
 mod live;
 mod replay;
@@ -15,7 +16,7 @@ mod stock;
 
 pub(crate) use beforehand::{coverage, losing, policy_lint, policy_plan};
 pub(crate) use detail::{
-    bundle, committed, context, described, effective_policy, event, explanation, failover, instance, node,
+    bundle, committed, context, described, effective_policy, events, explanation, failover, instance, node,
     policy, policy_history, power,
 };
 pub(crate) use fence::node_check;
@@ -23,11 +24,11 @@ pub(crate) use inventory::{drift, import};
 pub(crate) use list::{contexts, failovers, instances, members, nodes, policies};
 pub(crate) use live::{Live, live};
 pub(crate) use replay::{Replayed, replayed};
-pub(crate) use status::status;
+pub(crate) use status::{stale_notice, status};
 pub(crate) use stock::{providers, spares};
 
-use comfy_table::{ContentArrangement, Table, TableComponent, presets};
 use jiff::tz::TimeZone;
+use layout::table;
 use policies::{Checked, Finding, Wall};
 use supervisor::time;
 
@@ -41,6 +42,8 @@ pub(crate) struct Screen {
     pub colour: bool,
     /// Lists show more columns.
     pub wide: bool,
+    /// Columns of the terminal; `None`: lines are not wrapped.
+    pub width: Option<usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,22 +71,6 @@ impl Screen {
     }
 }
 
-/// Columns without borders, as `kubectl` prints them; a note instead of an empty table.
-fn table(headers: &[&str], rows: Vec<Vec<String>>, none: &str) -> String {
-    if rows.is_empty() {
-        return format!("{none}\n");
-    }
-    let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
-    table.remove_style(TableComponent::HeaderLines);
-    table.set_header(headers.to_vec());
-    table.add_rows(rows);
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 3));
-    }
-    table.lines().map(|line| line.trim_end().to_owned() + "\n").collect()
-}
-
 /// What a provider says of one object, and how fresh that is.
 fn checked(checked: &Checked, screen: &Screen) -> String {
     let Checked { check, finding, age, lasting } = checked;
@@ -92,7 +79,7 @@ fn checked(checked: &Checked, screen: &Screen) -> String {
         Finding::Fine => (Tone::Good, String::new()),
         Finding::Absent(_) | Finding::Faulty(_) | Finding::Unclaimed => (Tone::Bad, String::new()),
         Finding::Unprovable(_) => (Tone::Careful, String::new()),
-        Finding::CannotTell(_) => (Tone::Careful, format!(", so for {}", time::length(*lasting))),
+        Finding::CannotTell(_) => (Tone::Careful, format!(", unchanged for {}", time::length(*lasting))),
     };
     format!("{check}: {} ({age} ago{since})", screen.tint(tone, &finding.to_string()))
 }
@@ -102,5 +89,7 @@ fn or_dash(text: Option<String>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
 
+#[cfg(test)]
+mod status_tests;
 #[cfg(test)]
 pub(crate) mod tests;

@@ -1,6 +1,6 @@
 //! What a candidate policy would have done, as `hactl policy replay` prints it.
 
-use super::{Screen, Tone, table};
+use super::{Screen, Tone};
 use policies::replay::{Doings, Fence, Replay, Row};
 use policies::{MemberId, Millis, Wall};
 use serde::{Deserialize, Serialize};
@@ -25,15 +25,17 @@ pub(crate) fn replayed(replayed: &Replayed, screen: &Screen) -> String {
     let Replayed { replay, candidate, .. } = replayed;
     let span = length(replay.until.since(replay.since));
     let (from, to) = (local(replay.since, &screen.zone), local(replay.until, &screen.zone));
-    let mut text = format!("Policy {} as in {candidate}, from {from} to {to} ({span})\n\n", replay.policy);
+    let mut text = format!(
+        "Replay of {candidate} in place of policy {}, from {from} to {to} ({span})\n\n",
+        replay.policy
+    );
     text.push_str(&members(replayed, screen));
     text.push('\n');
-    text.push_str(&doings(&replay.in_force, &replay.candidate));
+    text.push_str(&doings(&replay.in_force, &replay.candidate, screen));
     text.push('\n');
     let rows = replay.differences.iter().take(ROWS_MAX).map(|row| cells(row, screen)).collect();
-    let headers =
-        ["DIFFERENCE", "NODE", "TROUBLE SINCE", "IN FORCE", "CANDIDATE", "BACK BY ITSELF", "DOWNTIME"];
-    text.push_str(&table(&headers, rows, "No difference: both would have done the same."));
+    let headers = ["DIFFERENCE", "NODE", "TROUBLE SINCE", "CURRENT", "CANDIDATE", "RECOVERED", "DOWNTIME"];
+    text.push_str(&screen.table(&headers, rows, "No difference: both would have done the same."));
     if let Some(more) = replay.differences.len().checked_sub(ROWS_MAX).filter(|more| *more > 0) {
         text.push_str(&format!("... and {more} more; -o json has all\n"));
     }
@@ -42,12 +44,14 @@ pub(crate) fn replayed(replayed: &Replayed, screen: &Screen) -> String {
     }
     let (really, found) = replay.really_fenced;
     if really > 0 {
-        text.push_str(&format!("\nReally fenced while in trouble: {really}; this replay of the policy in force finds {found} of them.\n"));
+        text.push_str(&format!(
+            "\nThe replay of the current policy reproduces {found} of {really} actual fences.\n"
+        ));
     }
     for note in &replay.notes {
         text.push_str(&format!("Note: {note}.\n"));
     }
-    text
+    screen.fit(&text)
 }
 
 fn members(replayed: &Replayed, screen: &Screen) -> String {
@@ -60,8 +64,11 @@ fn members(replayed: &Replayed, screen: &Screen) -> String {
             length(member.doubted),
         ]
     });
-    let mut text =
-        table(&["MEMBER", "RECORDS", "FROM", "BLIND", "DOUBTED"], kept.collect(), "No member has a record.");
+    let mut text = screen.table(
+        &["MEMBER", "RECORDS", "FROM", "NOT RECORDED", "UNRELIABLE"],
+        kept.collect(),
+        "No member has a record.",
+    );
     for (member, why) in &replayed.missing {
         text.push_str(&screen.tint(Tone::Bad, &format!("{member}: its record is missing: {why}")));
         text.push('\n');
@@ -69,7 +76,7 @@ fn members(replayed: &Replayed, screen: &Screen) -> String {
     text
 }
 
-fn doings(in_force: &Doings, candidate: &Doings) -> String {
+fn doings(in_force: &Doings, candidate: &Doings, screen: &Screen) -> String {
     let line = |who: &str, doings: &Doings| {
         let back = |fence: &&Fence| fence.back_after.is_some() && !fence.really;
         let came_back = doings.fences.iter().filter(back).count();
@@ -82,8 +89,8 @@ fn doings(in_force: &Doings, candidate: &Doings) -> String {
             for_good.to_string(),
         ]
     };
-    let headers = ["", "FENCES", "OF NODES THAT CAME BACK", "WITHHELD BY A BRAKE", "FOR GOOD"];
-    table(&headers, vec![line("in force", in_force), line("candidate", candidate)], "")
+    let headers = ["", "FENCES", "UNNECESSARY", "HELD BY A LIMIT", "NEVER FENCED"];
+    screen.table(&headers, vec![line("current", in_force), line("candidate", candidate)], "")
 }
 
 fn cells(row: &Row, screen: &Screen) -> Vec<String> {
@@ -117,7 +124,7 @@ fn by_node(replayed: &Replayed) -> String {
         count => format!("the median of {count}"),
     };
     let mut text = format!(
-        "\nDowntime in all: {}, if a failover takes {} ({source})\n",
+        "\nChange in downtime: {}, if a failover takes {} ({source})\n",
         signed(replay.downtime_ms),
         length(replayed.failover_takes)
     );

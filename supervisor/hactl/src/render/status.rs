@@ -1,49 +1,163 @@
-//! `hactl status`: is it armed, who leads, what is where, and everything that is not as it should be - on one screen.
+//! `hactl status`: is everything protected, what is wrong, what to do; then where instances run and the last failovers.
 
-use super::{Screen, Tone, failovers};
-use policies::Millis;
+use super::layout::one_line;
+use super::list::verdict;
+use super::{Screen, Tone, failovers, or_dash};
+use policies::{Millis, first_of};
 use std::collections::BTreeMap;
-use supervisor::api::answers::{Attention, CoverageTold, MemberLine, Status};
+use supervisor::api::answers::{Attention, MemberLine, Status};
+use supervisor::api::overview::{Overview, Placement};
 use supervisor::time;
 
-/// Lines of trouble that are shown; the rest is counted, so that the screen stays one screen.
-const ATTENTION_MAX: usize = 12;
+/// Problems that are shown without `-o wide`; the rest is counted.
+const ATTENTION_MAX: usize = 8;
 
 /// Objects that are named before one sentence; the rest is counted.
 const NAMED_MAX: usize = 8;
 
 /// `hactl status`.
 pub(crate) fn status(status: &Status, screen: &Screen) -> String {
-    let mut text = String::new();
+    let overview = status.overview.clone().unwrap_or_else(|| from_older_member(status));
+    let mut problems = [status.attention.as_slice(), &unfinished_members(status)].concat();
+    if !status.local {
+        let is_new = |gap: &&Attention| status.attention.iter().all(|it| it.about != gap.about);
+        problems.extend(overview.unprotected.iter().filter(is_new).cloned());
+        problems.extend(uncovered_losses(status).filter(|_| overview.unprotected.is_empty()));
+    }
+    let (tone, headline, next) = headline(status, overview.unprotected.len() as u64, &problems);
+    let mut text = format!("{}\n", screen.tint(tone, &headline));
     if status.local {
-        let warning = format!(
-            "Only member {} answered, from its own memory: no quorum stands behind this.",
-            status.answered_by.0
-        );
-        text.push_str(&format!("{}\n", screen.tint(Tone::Bad, &warning)));
+        text.push_str(&format!("{}\n", age(status, screen)));
     }
-    text.push_str(&format!("Cluster    {}\n", screen.tint(Tone::Strong, &status.cluster)));
-    text.push_str(&format!("Armed      {}\n", armed(status, screen)));
+    text.extend(next.map(|next| format!("Next:  {next}\n")));
+    text.push_str(&match (problems.is_empty(), tone) {
+        (false, _) => attention(&problems, screen),
+        (true, Tone::Good | Tone::Strong) => "Nothing needs attention.\n".to_owned(),
+        (true, Tone::Bad | Tone::Careful) => String::new(),
+    });
+    text.push_str(&placements(status, &overview.placements, screen));
+    let recent = [status.failovers.as_slice(), &overview.finished].concat();
+    if !recent.is_empty() {
+        text.push_str(&format!(
+            "\n{}\n{}",
+            screen.tint(Tone::Strong, "Last failovers"),
+            failovers(&recent, screen)
+        ));
+    }
+    text.push_str(&format!("\nCluster    {}\n", screen.tint(Tone::Strong, &status.cluster)));
+    text.push_str(&format!("Armed      {}\n", one_line(&armed(status, screen))));
     text.push_str(&format!("Members    {}\n", members(status, screen)));
-    if let Some(why) = &status.not_acting {
-        text.push_str(&format!("Acting     {}\n", screen.tint(Tone::Bad, &format!("no: {why}"))));
-    }
-    if let Some(why) = &status.not_judging {
-        let hint = "If the silent nodes are really dead, say so: `hactl instance evacuate NAME`, `hactl fence NODE`.";
-        text.push_str(&format!("Judging    {}\n", screen.tint(Tone::Bad, &format!("no: {why}"))));
-        text.push_str(&format!("           {hint}\n"));
-    }
     text.push_str(&format!("Nodes      {}\n", nodes(status, screen)));
-    text.push_str(&format!("Instances  {}\n", status.instances));
-    if let Some(covered) = status.coverage.as_ref().filter(|_| status.instances > 0) {
-        text.push_str(&format!("Coverage   {}\n", coverage(status.instances, covered, screen)));
+    screen.fit(&text)
+}
+
+/// A member of the first release only names the instances that would not fail over.
+fn from_older_member(status: &Status) -> Overview {
+    let uncovered = status.coverage.iter().flat_map(|it| &it.instances_uncovered);
+    let moving = status.failovers.iter().filter_map(|it| it.instance.as_ref());
+    let gap = |name| problem(format!("instance/{name}"), "not protected", "hactl coverage");
+    Overview { unprotected: uncovered.chain(moving).map(gap).collect(), ..Overview::default() }
+}
+
+fn problem(about: String, what: &str, next: &str) -> Attention {
+    Attention { about, what: what.to_owned(), next: Some(next.to_owned()) }
+}
+
+/// Whether everything is protected and, if the whole cluster is at fault, what to do.
+fn headline(
+    status: &Status,
+    unprotected: u64,
+    problems: &[Attention],
+) -> (Tone, String, Option<&'static str>) {
+    let stopped = |why: &str, next| (Tone::Bad, format!("NOT PROTECTED: {why}"), Some(next));
+    let all = status.instances;
+    let ready = format!(
+        "{} of {all} instance{} can fail over",
+        all.saturating_sub(unprotected),
+        if all == 1 { "" } else { "s" }
+    );
+    if status.local {
+        stopped(
+            "no quorum, so nothing can fail over",
+            "start or reconnect a majority of the voters; see hactl member list",
+        )
+    } else if let Some(why) = &status.not_acting {
+        stopped(why, "hactl status --watch")
+    } else if let Some(why) = &status.not_judging {
+        let next = "check the members' network; if the nodes are really dead: hactl instance evacuate NAME --reason TEXT";
+        stopped(&format!("failure detection is suspended: {why}"), next)
+    } else if all == 0 {
+        (Tone::Strong, "No instances to protect yet".to_owned(), Some("hactl apply -f FILE"))
+    } else if !status.armed.armed {
+        stopped("the cluster is disarmed", "hactl arm --reason TEXT")
+    } else if status.coverage.is_none() {
+        stopped("the leader has not checked the spares yet", "hactl status --watch")
+    } else if unprotected >= all {
+        (Tone::Bad, format!("NOT PROTECTED: {ready}"), None)
+    } else if unprotected > 0 {
+        (Tone::Bad, format!("PARTLY PROTECTED: {ready}"), None)
+    } else if problems.is_empty() {
+        (Tone::Good, format!("PROTECTED: {ready}"), None)
+    } else {
+        (Tone::Careful, format!("PROTECTED, with warnings: {ready}"), None)
     }
-    if !status.failovers.is_empty() {
-        text.push_str("\nFailovers under way\n");
-        text.push_str(&indent(&failovers(&status.failovers, screen)));
+}
+
+/// The warning above any screen that no quorum has confirmed.
+pub(crate) fn stale_notice(status: &Status, screen: &Screen) -> String {
+    screen.fit(&format!("No quorum. {}", age(status, screen)))
+}
+
+fn age(status: &Status, screen: &Screen) -> String {
+    let heard = match status.majority_age() {
+        Some(age) => format!("last heard a majority {} ago", time::length(age)),
+        None => "has not heard a majority since it started".to_owned(),
+    };
+    let last = status.overview.as_ref().and_then(|it| it.last_event_at);
+    let last = last.map(|at| format!("\nLast recorded change: {}.", screen.at(at))).unwrap_or_default();
+    format!("Stale data from member {}, which {heard}.{last}", status.answered_by.0)
+}
+
+/// Members without a report, of which the cluster's own list of problems knows nothing.
+fn unfinished_members(status: &Status) -> Vec<Attention> {
+    let unheard =
+        status.members.iter().filter(|it| it.id != status.answered_by && it.report_age_ms.is_none());
+    let line = |MemberLine { id, voter, .. }: &MemberLine| {
+        let (what, next) = match voter {
+            true => ("has not reported", format!("check ha-supervisord and the network on {id}")),
+            false => (
+                "is a learner and does not vote",
+                format!("repeat hactl member add, or withdraw it: hactl member remove {}", id.0),
+            ),
+        };
+        problem(format!("member/{id}"), what, &next)
+    };
+    unheard.map(line).collect()
+}
+
+fn uncovered_losses(status: &Status) -> Option<Attention> {
+    let domains = &status.coverage.as_ref()?.losses_uncovered;
+    let next = format!("hactl coverage --losing {}", domains.first()?);
+    let what = if domains.len() == 1 {
+        "losing it would cause an outage"
+    } else {
+        "losing any one would cause an outage"
+    };
+    Some(problem(first_of(domains.iter().cloned(), NAMED_MAX).join(", "), what, &next))
+}
+
+fn placements(status: &Status, placements: &[Placement], screen: &Screen) -> String {
+    let row = |it: &Placement| {
+        let spare = it.spare.as_ref().filter(|_| !status.local).map(ToString::to_string);
+        vec![it.instance.to_string(), it.node.to_string(), verdict(&it.verdict, screen), or_dash(spare)]
+    };
+    let table =
+        screen.table(&["INSTANCE", "NODE", "HEALTH", "SPARE"], placements.iter().map(row).collect(), "");
+    match status.instances {
+        0 => String::new(),
+        all if all == placements.len() as u64 => format!("\n{table}"),
+        all => format!("\n{table}`hactl instance list` shows all {all} instances.\n"),
     }
-    text.push_str(&attention(status, screen));
-    text
 }
 
 fn armed(status: &Status, screen: &Screen) -> String {
@@ -57,7 +171,7 @@ fn armed(status: &Status, screen: &Screen) -> String {
         false => {
             let until =
                 order.until.map_or_else(String::new, |until| format!(", armed again {}", screen.at(until)));
-            format!("{} ({by}{until})", screen.tint(Tone::Careful, "no, it watches and does not act"))
+            format!("{} ({by}{until})", screen.tint(Tone::Careful, "no, monitoring only"))
         }
     }
 }
@@ -81,7 +195,7 @@ pub(super) fn members(status: &Status, screen: &Screen) -> String {
     {
         text.push_str(&screen.tint(Tone::Careful, &format!(", member {} not upgraded", member.id.0)));
     }
-    let late = |member: &&MemberLine| !member.is_heard_by(status.answered_by);
+    let late = |member: &&MemberLine| member.voter && !member.is_heard_by(status.answered_by);
     for member in status.members.iter().filter(late) {
         let since = match member.report_age_ms {
             Some(age) => format!("silent for {}", time::length(Millis(age))),
@@ -108,54 +222,34 @@ fn nodes(status: &Status, screen: &Screen) -> String {
     format!("{all}: {}", order.iter().filter_map(part).collect::<Vec<_>>().join(", "))
 }
 
-/// Failure domains that are named; the rest is counted.
-const LOSSES_MAX: usize = 3;
-
-fn coverage(instances: u64, covered: &CoverageTold, screen: &Screen) -> String {
-    let alone = match covered.instances_uncovered.len() {
-        0 => screen.tint(Tone::Good, "each instance has a spare"),
-        gaps => screen.tint(Tone::Bad, &format!("{gaps} of {instances} instances have none")),
-    };
-    let uncovered = &covered.losses_uncovered;
-    let more = uncovered.len().saturating_sub(LOSSES_MAX);
-    let mut named: Vec<String> = uncovered.iter().take(LOSSES_MAX).cloned().collect();
-    if more > 0 {
-        named.push(format!("{more} more"));
-    }
-    let losses = match (covered.losses, named.is_empty()) {
-        (0, _) => String::new(),
-        (_, true) => "; any one failure domain could be lost".to_owned(),
-        (_, false) => screen.tint(Tone::Careful, &format!("; not covered: the loss of {}", named.join(", "))),
-    };
-    format!("{alone}{losses} (`hactl coverage`)")
-}
-
-fn attention(status: &Status, screen: &Screen) -> String {
-    if status.attention.is_empty() {
-        return format!("\n{}\n", screen.tint(Tone::Good, "Nothing needs attention."));
-    }
+fn attention(problems: &[Attention], screen: &Screen) -> String {
     let mut text = format!("\n{}\n", screen.tint(Tone::Careful, "Needs attention"));
-    let groups = grouped(&status.attention);
-    for (what, about) in groups.iter().take(ATTENTION_MAX) {
-        text.push_str(&format!("  {}: {what}\n", screen.tint(Tone::Strong, &named(about))));
+    let groups = grouped(problems);
+    let max = if screen.wide { groups.len() } else { ATTENTION_MAX };
+    for (first, about) in groups.iter().take(max) {
+        text.push_str(&format!(
+            "  {}: {}\n",
+            screen.tint(Tone::Strong, &named(about)),
+            one_line(&first.what)
+        ));
+        text.extend(first.next.iter().map(|next| format!("    Next:  {next}\n")));
     }
-    let more: usize = groups.iter().skip(ATTENTION_MAX).map(|(_, about)| about.len()).sum();
+    let more: usize = groups.iter().skip(max).map(|(_, about)| about.len()).sum();
     if more > 0 {
-        text.push_str(&format!("  and {more} more; `hactl node list` and `hactl failover list` show all\n"));
+        text.push_str(&format!("  and {more} more; `hactl status -o wide` shows them\n"));
     }
-    text.push_str("  `hactl explain NAME` tells the whole story.\n");
     text
 }
 
 /// Each sentence once, in the order in which it is said first, with all that it is about.
-fn grouped(attention: &[Attention]) -> Vec<(&str, Vec<&str>)> {
+fn grouped(attention: &[Attention]) -> Vec<(&Attention, Vec<&str>)> {
     let mut places: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut groups: Vec<(&str, Vec<&str>)> = vec![];
+    let mut groups: Vec<(&Attention, Vec<&str>)> = vec![];
     for item in attention {
         let place = *places.entry(&item.what).or_insert(groups.len());
         match groups.get_mut(place) {
             Some((_, about)) => about.push(&item.about),
-            None => groups.push((&item.what, vec![&item.about])),
+            None => groups.push((item, vec![&item.about])),
         }
     }
     groups
@@ -173,8 +267,4 @@ fn named(about: &[&str]) -> String {
     let more = about.len().saturating_sub(NAMED_MAX);
     names.extend((more > 0).then(|| format!("{more} more")));
     names.join(", ")
-}
-
-fn indent(text: &str) -> String {
-    text.lines().map(|line| format!("  {line}\n")).collect()
 }

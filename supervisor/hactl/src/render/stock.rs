@@ -1,7 +1,7 @@
 //! What stands ready: `hactl spare list` and `hactl provider list`.
 
 use super::list::{columns, pairs};
-use super::{Screen, Tone, or_dash, table};
+use super::{Screen, Tone, or_dash};
 use policies::{LastTakeover, Start};
 use supervisor::api::{ProviderLine, SpareLine};
 use supervisor::time::length;
@@ -45,10 +45,9 @@ pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
     };
     let first =
         vec!["NAME", "STATE", "POWER", "TAKEOVER", "CPUS", "MEMORY", "STRIKES", "DOMAINS", "FITS", "COVERS"];
-    let headers = columns(screen, first, vec!["SERIAL", "HARDWARE"], vec!["MISSES"]);
-    let none =
-        "There is no spare; `hactl spare add NAME` describes one, `hactl node release NODE` frees one.";
-    table(&headers, spares.iter().map(row).collect(), none)
+    let headers = columns(screen, first, vec!["SERIAL", "HARDWARE"], vec!["UNFIT"]);
+    let none = "There is no spare. Add one with `hactl spare add`, or free one with `hactl node release`.";
+    screen.table(&headers, spares.iter().map(row).collect(), none)
 }
 
 fn takeover(LastTakeover { start, took }: LastTakeover) -> String {
@@ -72,5 +71,5 @@ pub(crate) fn providers(providers: &[ProviderLine], screen: &Screen) -> String {
         columns(screen, first, vec![], vec![])
     };
     let headers = ["NAME", "KIND", "ADDRESS", "NODES", "INSTANCES"];
-    table(&headers, providers.iter().map(row).collect(), "No providers are described yet.")
+    screen.table(&headers, providers.iter().map(row).collect(), "No providers yet.")
 }

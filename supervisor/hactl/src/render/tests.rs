@@ -18,7 +18,7 @@ impl Story {
 }
 
 pub(crate) fn screen() -> Screen {
-    Screen { now: NOW, zone: TimeZone::fixed(jiff::tz::offset(1)), colour: false, wide: false }
+    Screen { now: NOW, zone: TimeZone::fixed(jiff::tz::offset(1)), colour: false, wide: false, width: None }
 }
 
 pub(crate) fn members() -> Vec<MemberLine> {
@@ -58,6 +58,9 @@ pub(crate) fn status_of(story: &Story) -> Status {
         instances: facts.state.instances.len() as u64,
         failovers: facts.failovers(),
         attention: facts.attention(),
+        overview: Some(
+            facts.overview(Some(&Coverage::of(facts.state, facts.view)), Some(Wall(NOW.0 - 50_000))),
+        ),
     }
 }
 
@@ -84,7 +87,8 @@ fn status_says_on_one_screen_what_is_wrong() {
 #[test]
 fn status_says_each_sentence_once() {
     let mut found = status_of(&mid_failover());
-    let mut add = |about: String, what: &str| found.attention.push(Attention { about, what: what.into() });
+    let mut add =
+        |about: String, what: &str| found.attention.push(Attention { about, what: what.into(), next: None });
     for number in 10..30 {
         add(format!("node/n{number}"), "failed: silent, and its kernel does not answer");
         add(format!("instance/i{number}"), if number < 13 { "there is no spare" } else { "no spare fits" });
@@ -159,6 +163,7 @@ fn status_without_a_quorum_says_so_first() {
     story.view.not_acting = Some(Waiting::NotLeader { leader: None });
     let mut found = status_of(&story);
     found.local = true;
+    found.members[1].report_age_ms = Some(9000);
     golden("status_no_quorum", &status(&found, &screen()));
     found.members.iter_mut().for_each(|member| member.leader = false);
     assert!(status(&found, &screen()).contains("3 voters, no leader"));
@@ -174,7 +179,7 @@ fn status_says_that_members_doubt_themselves_and_what_only_people_can_know() {
 }
 
 #[test]
-fn a_quiet_cluster_says_that_nothing_needs_attention() {
+fn a_new_cluster_says_what_it_lacks() {
     let mut story = Story::default();
     story.then(0, "admin", Command::Describe(Box::new(documents())));
     let mut found = status_of(&story);
@@ -192,7 +197,7 @@ fn lists() {
     golden("policy_list", &policies(&facts.policies(), &screen));
     let members = Members { answered_by: MemberId(1), members: members() };
     golden("member_list", &super::members(&members, &screen));
-    assert_eq!(failovers(&[], &screen), "There has been no failover.\n");
+    assert_eq!(failovers(&[], &screen), "No failovers yet.\n");
 }
 
 #[test]
@@ -568,7 +573,7 @@ fn explanations_answer_the_five_questions() {
 #[test]
 fn the_history_is_one_line_an_event() {
     let story = mid_failover();
-    golden("events", &story.events.iter().map(|event| super::event(event, &screen())).collect::<String>());
+    golden("events", &super::events(&story.events, &screen()));
 }
 
 #[test]

@@ -13,6 +13,8 @@ mod program;
 #[path = "../../../../openstack/tests/support/shelf.rs"]
 mod shelf;
 mod real {
+    mod completion;
+    mod members;
     mod openstack;
     mod policy;
     mod stock;

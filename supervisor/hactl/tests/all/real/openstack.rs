@@ -37,10 +37,7 @@ async fn a_cloud_is_imported_and_later_changes_are_told_and_taken_one_by_one() {
     let (code, said, _) = run(&daemon, &import);
     assert_eq!(code, 0);
     assert!(said.contains("node/bm-2 "), "{said}");
-    assert!(
-        said.contains("--apply` (with the same --spares) describes what is new: 3 nodes, 2 instances."),
-        "{said}"
-    );
+    assert!(said.contains("--apply` (with the same --spares) adds 3 nodes, 2 instances."), "{said}");
     // A look has changed nothing, and what is printed as a document is what `apply` takes.
     assert_eq!(daemon.store.read(|state| state.nodes.len()), 0);
     let (code, document, _) = run(&daemon, &[&import[..], &["--document"]].concat());
@@ -53,7 +50,7 @@ async fn a_cloud_is_imported_and_later_changes_are_told_and_taken_one_by_one() {
         "There is nothing new, and nothing was changed.\n"
     );
     let (code, said, _) = run(&daemon, &["openstack", "drift", "cloud"]);
-    assert_eq!((code, said.as_str()), (0, "cloud has 3 nodes; what is described of them is so.\n"));
+    assert_eq!((code, said.as_str()), (0, "cloud has 3 nodes; the inventory matches.\n"));
 
     // The cloud changes.
     shelf.of("targets", 0)["volume_id"] = json!(uuid(VOLUME, 7));

@@ -14,7 +14,7 @@ async fn policies_are_linted_and_edited() {
     std::fs::write(&mine, &quick).unwrap();
     let mine = mine.to_str().unwrap();
     let offline = ["--context", "/nonexistent", "policy", "lint", mine];
-    assert_eq!(run(&offline, "true"), (0, format!("{mine}: a policy that would be taken\n"), String::new()));
+    assert_eq!(run(&offline, "true"), (0, format!("{mine}: valid policy\n"), String::new()));
     std::fs::write(mine, quick.replace("start_deadline = \"", "start_deadline = \"1s\" # \"")).unwrap();
     let (code, _, said) = run(&offline, "true");
     assert!(code == 2 && said.contains("takeover.start_deadline = 1s must be at least"), "{said}");
@@ -22,15 +22,15 @@ async fn policies_are_linted_and_edited() {
     let edit = ["policy", "edit", "quick", "--reason", "INC-1"];
     // Nothing is changed by who changes nothing, makes a mistake, or has no editor; what was typed is kept.
     let (code, said, _) = run(&edit, "true");
-    assert_eq!((code, said.as_str()), (0, "policy quick is as it was; nothing was changed\n"));
+    assert_eq!((code, said.as_str()), (0, "policy quick was not edited; nothing was changed\n"));
     let (code, _, said) = run(&edit, "sed -i s/suspect_after/suspect_afetr/");
     assert!(code == 2 && said.contains("did you mean `suspect_after`?"), "{said}");
-    let kept = said.lines().find_map(|line| line.strip_prefix("What was typed is in ")).unwrap();
+    let kept = said.lines().find_map(|line| line.strip_prefix("Your edits are saved in ")).unwrap();
     assert!(std::fs::read_to_string(kept).unwrap().contains("suspect_afetr"));
     std::fs::remove_file(kept).unwrap();
     let (code, _, said) = run(&edit, "false");
     assert!(code == 2 && said.contains("the editor `false` ended with"), "{said}");
-    let kept = said.lines().find_map(|line| line.strip_prefix("What was typed is in ")).unwrap();
+    let kept = said.lines().find_map(|line| line.strip_prefix("Your edits are saved in ")).unwrap();
     std::fs::remove_file(kept).unwrap();
 
     let (code, said, _) = run(&edit, "sed -i 's/^gray_after = .*/gray_after = \"77s\"/'");
@@ -53,10 +53,7 @@ async fn policies_are_linted_and_edited() {
     assert!(code == 1 && said.is_empty(), "{said}");
     let (_, said, _) = run(&["policy", "history", "quick"], "true");
     let heads: Vec<&str> = said.lines().filter(|line| line.starts_with("version")).collect();
-    assert!(
-        heads.len() == 3 && heads[0].contains("in force") && heads[2].contains("from the beginning"),
-        "{said}"
-    );
+    assert!(heads.len() == 3 && heads[0].contains("current") && heads[2].contains("built in"), "{said}");
 
     let web = NODE.to_owned() + "[[instance]]\nname = \"web\"\nnode = \"n1\"\npolicy = \"quick\"\n";
     let file = daemon.home.dir().join("web.toml");
@@ -97,7 +94,7 @@ async fn policies_are_linted_and_edited() {
     assert!(code == 1 && said.contains("fencing.isolation_alone: 2s -> never"), "{said}");
     assert!(said.contains("No instance, node, failover or spare would be affected"), "{said}");
     let (code, said, _) = run(&["policy", "plan", "quick", "fencing.power_alone=false"], "true");
-    assert_eq!((code, said.as_str()), (0, "Policy quick is so already; nothing would change.\n"));
+    assert_eq!((code, said.as_str()), (0, "Policy quick already has these values; nothing would change.\n"));
     assert_eq!(run(&["policy", "plan", "quick", "fencing.isolation_alon=never"], "true").0, 255);
     assert_eq!(run(&["coverage"], "true").0, 1, "it was never heard");
     let (code, _, said) = run(&["coverage", "--losing", "rack/r1"], "true");

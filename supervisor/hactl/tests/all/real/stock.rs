@@ -56,7 +56,7 @@ async fn a_spare_comes_covers_and_goes() {
     let stored = daemon.store.read(|state| serde_json::to_string(state).unwrap());
     assert!(stored.contains("127.0.0.9:623") && !stored.contains("-secret"), "{stored}");
     let (code, _, said) = add(&daemon, "s1", "127.0.0.8", &password);
-    assert!(code == 1 && said.contains("s1 is there already (spare)"), "{said}");
+    assert!(code == 1 && said.contains("s1 already exists (spare)"), "{said}");
     let empty = write(&daemon, "empty.pw", "\n");
     let (code, _, said) = add(&daemon, "s9", "127.0.0.8", &empty);
     assert!(code == 2 && said.contains("no password in its first line"), "{said}");
@@ -119,7 +119,10 @@ async fn at_a_terminal_it_is_asked_whether_to_do_it_anyway() {
     let (code, said, _) = typed(&daemon, &cordon, "y");
     assert!(code == 0 && said.contains("admin forced this"), "{said}");
     let (code, _, said) = typed(&daemon, &["fence", "n1", "--reason", "x"], "n1");
-    assert!(code == 2 && said.contains("Type the serial number that is printed on n1 to go on: "), "{said}");
+    assert!(
+        code == 2 && said.contains("Type the serial number that is printed on n1 to continue: "),
+        "{said}"
+    );
     assert_eq!(typed(&daemon, &["fence", "n1", "--reason", "x"], "CZJ0123456").0, 0);
     daemon.end().await;
 }
@@ -201,7 +204,7 @@ async fn nodes_are_switched_and_interrupted_by_hand_where_no_failover_is_crossed
         "{said}"
     );
     let (_, said, _) = run(&daemon, &["node", "show", "n1"]);
-    assert!(said.contains("interrupt n1 (NMI) - under way; admin: it hangs"), "{said}");
+    assert!(said.contains("interrupt n1 (NMI) - in progress; admin: it hangs"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -221,7 +224,7 @@ async fn an_instance_is_backed_up_where_its_policy_keeps_backups() {
         code == 1 && said.contains("policy quick keeps no backups; `hactl policy set quick backups.kept=3")
     );
     let (code, said, _) = run(&daemon, &["policy", "lint"]);
-    assert!(code == 0 && said.starts_with("Nothing that policies want"), "{said}");
+    assert!(code == 0 && said.starts_with("No problems found"), "{said}");
 
     // Which storage cannot is said before it is set, and after.
     let cannot =
@@ -258,9 +261,9 @@ async fn an_instance_is_backed_up_where_its_policy_keeps_backups() {
         said.contains(&format!("keep vol-web as snapshot ha-{id}: done: read back snapshots ha-{id}")),
         "{said}"
     );
-    assert!(said.contains(&format!("backup {id} of web: only 1 of 2 volumes were kept")), "{said}");
+    assert!(said.contains(&format!("backup {id} of web: only 1 of 2 volumes were saved")), "{said}");
     let (_, said, _) = run(&daemon, &["instance", "show", "web"]);
-    assert!(said.contains(&format!("{id}: 1 of 2 kept; admin: before the upgrade")), "{said}");
+    assert!(said.contains(&format!("{id}: 1 of 2 volumes saved; admin: before the upgrade")), "{said}");
     assert!(said.contains("vol-db at pxe: none, not configured: the boot service has no volumes"), "{said}");
     let (_, said, _) = run(&daemon, &["events", "--about", "instance/web"]);
     assert!(said.contains(&format!("backup {id} of web is over: 1 of 2 volumes kept")), "{said}");
@@ -284,5 +287,5 @@ async fn a_console_is_read_where_it_is_listened_to() {
     assert_eq!((code, said.as_str()), (0, "Kernel panic - not syncing\r\n"), "{how}");
     assert_eq!(how, "[n1: listened to since 1970-01-01T00:00:00Z]\n");
     let (_, said, _) = run(&daemon, &["node", "show", "n1"]);
-    assert!(said.contains("its console is listened to"), "{said}");
+    assert!(said.contains("console captured"), "{said}");
 }

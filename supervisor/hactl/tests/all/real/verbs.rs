@@ -264,7 +264,7 @@ async fn who_waits_is_told_each_phase_and_how_it_ended() {
     let mut waiting = Running::start(&daemon, &fence("n1", "--wait"));
     assert_eq!(waiting.says(), "admin ordered to fence n1: x");
     let plan = hand.begin("n1").await;
-    assert_eq!(waiting.tells(), format!("failover {plan}: n1 is fenced"));
+    assert_eq!(waiting.tells(), format!("failover {plan}: fence n1"));
     assert_eq!(waiting.tells(), format!("failover {plan}: reserved (after 0ms)"));
     let action = Action::PowerOff { node: "n1".parse().unwrap(), level: 0 };
     let token = hand.step(Step::Intend { plan, action }).await;
@@ -276,7 +276,7 @@ async fn who_waits_is_told_each_phase_and_how_it_ended() {
     assert_eq!(code, 0, "{told}");
     let last: Vec<&str> = told.lines().collect();
     assert!(last[0].starts_with(&format!("failover {plan}: done (after ")), "{told}");
-    assert!(last[1].starts_with("n1 can touch nothing any more: "), "{told}");
+    assert!(last[1].starts_with("n1 is fenced: "), "{told}");
 
     let mut waiting = Running::start(&daemon, &["node", "release", "n1", "--reason", "x", "--wait=1m"]);
     assert_eq!(waiting.says(), "admin released n1: x");
@@ -303,7 +303,7 @@ async fn who_waits_is_told_each_phase_and_how_it_ended() {
     assert!(matches!(cancelled.ends(), (1, told) if told.contains("was cancelled")));
 
     let (code, _, told) = run(&daemon, &fence("n3", "--wait=1ms"));
-    assert!(code == 5 && told.contains("not done after 1ms, and it may go on"), "{told}");
+    assert!(code == 5 && told.contains("not done after 1ms; it may still finish"), "{told}");
     let led = (0, "member 1 leads\n".into(), "m1 leads\n".into());
     assert_eq!(run(&daemon, &["member", "transfer", "1", "--wait"]), led);
     assert_eq!(run(&daemon, &fence("n3", "--wait=soon")).0, 2);
@@ -405,7 +405,7 @@ async fn a_debug_bundle_has_everything_but_secrets() {
     // Nothing is overwritten unasked.
     std::fs::write(&file, "mine").unwrap();
     let (code, _, told) = run(&daemon, &bundle);
-    assert!(code == 2 && told.contains("say --force"), "{told}");
+    assert!(code == 2 && told.contains("use --force"), "{told}");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), "mine");
     assert_eq!(run(&daemon, &[&bundle[..], &["--force", "--events", "1", "-o", "json"]].concat()).0, 0);
     let events: serde_json::Value = serde_json::from_str(&parts(&file)["events.json"]).unwrap();

@@ -1,0 +1,146 @@
+//! Aligns and wraps text by the columns that it takes on a terminal, where a colour takes none.
+//!
+//! Nothing is ever cut off, and nothing is wrapped for a pipe: there one row stays one line.
+
+use super::Screen;
+use unicode_width::UnicodeWidthStr;
+
+/// Everything that `Screen::tint` writes.
+const COLOURS: [&str; 5] = ["\x1b[0m", "\x1b[1m", "\x1b[31m", "\x1b[32m", "\x1b[33m"];
+/// Sentences in a narrower column than this are hard to read.
+const PROSE_WIDTH_MIN: usize = 28;
+
+pub(super) fn uncoloured(text: &str) -> String {
+    COLOURS.iter().fold(text.to_owned(), |text, colour| text.replace(colour, ""))
+}
+
+fn width(text: &str) -> usize {
+    if text.contains('\x1b') { uncoloured(text).width() } else { text.width() }
+}
+
+/// Spells out control characters other than colours, so that a typed reason cannot move the cursor or forge a row.
+pub(super) fn one_line(text: &str) -> String {
+    let is_colour =
+        |at| text.get(at..).is_some_and(|rest: &str| COLOURS.iter().any(|it| rest.starts_with(it)));
+    let mut line = String::new();
+    for (at, char) in text.char_indices() {
+        if char.is_control() && !is_colour(at) {
+            line.extend(char.escape_default());
+        } else {
+            line.push(char);
+        }
+    }
+    line
+}
+
+/// Breaks a line at spaces. A word that is too long stays whole, so that it can be copied.
+fn wrap(line: &str, indent: usize, max: usize) -> String {
+    let (mut text, mut used) = (String::new(), 0);
+    for word in line.split_inclusive(' ') {
+        if word != " " && used > indent && used + width(word.trim_end()) > max {
+            text = format!("{}\n{:indent$}", text.trim_end(), "");
+            used = indent;
+        }
+        text.push_str(word);
+        used += width(word);
+    }
+    text.trim_end().to_owned() + "\n"
+}
+
+impl Screen {
+    /// Wraps each long line under the start of its last column.
+    pub(crate) fn fit(&self, text: &str) -> String {
+        let max = self.width.unwrap_or(usize::MAX);
+        let fit = |line: &str| {
+            let line = one_line(line);
+            let columns = line.rmatch_indices("  ").filter_map(|(at, _)| line.get(..at + 2));
+            let indent = columns.map(width).find(|indent| indent + PROSE_WIDTH_MIN <= max);
+            wrap(&line, indent.unwrap_or(0), max)
+        };
+        text.lines().map(fit).collect()
+    }
+
+    /// A table within the terminal's width: the last column wraps, and columns without room go below their row.
+    pub(super) fn table(&self, headers: &[&str], rows: Vec<Vec<String>>, none: &str) -> String {
+        if rows.is_empty() {
+            self.fit(none)
+        } else {
+            arrange(headers, rows, self.width.unwrap_or(usize::MAX))
+        }
+    }
+
+    /// The screen that is left beside a margin.
+    pub(super) fn inset(&self, margin: usize) -> Screen {
+        Screen { width: self.width.map(|width| width.saturating_sub(margin)), ..self.clone() }
+    }
+}
+
+/// Columns without borders, one line a row however long; a note instead of an empty table.
+pub(super) fn table(headers: &[&str], rows: Vec<Vec<String>>, none: &str) -> String {
+    if rows.is_empty() { format!("{none}\n") } else { arrange(headers, rows, usize::MAX) }
+}
+
+fn arrange(headers: &[&str], mut rows: Vec<Vec<String>>, max: usize) -> String {
+    rows.iter_mut().flatten().for_each(|cell| *cell = one_line(cell));
+    rows.insert(0, headers.iter().map(ToString::to_string).collect());
+    let column = |at: usize| rows.iter().filter_map(move |row| row.get(at));
+    let widths: Vec<usize> =
+        (0..headers.len()).map(|at| column(at).map(|it| width(it)).max().unwrap_or(0)).collect();
+    let start = |at: usize, gap: usize| widths.iter().take(at).map(|width| width + gap).sum::<usize>();
+    let gap = if start(widths.len(), 3).saturating_sub(3) <= max { 3 } else { 2 };
+    let can_be_last = |at: &usize| {
+        let words = column(*at).flat_map(|cell| cell.split(' ')).map(width);
+        start(at + 1, gap) - gap <= max || start(*at, gap) + words.fold(PROSE_WIDTH_MIN, usize::max) <= max
+    };
+    let last = (0..widths.len()).rfind(can_be_last).unwrap_or(0);
+    let mut text = String::new();
+    for (number, row) in rows.iter().enumerate() {
+        let pad = |(cell, full): (&String, &usize)| cell.clone() + &" ".repeat(full + gap - width(cell));
+        let line: String = row.iter().zip(&widths).take(last + 1).map(pad).collect();
+        text.push_str(&wrap(&line, start(last, gap), max));
+        for (cell, header) in row.iter().zip(headers).skip(last + 1) {
+            if number > 0 && cell != "-" {
+                text.push_str(&wrap(&format!("  {}: {cell}", header.to_lowercase()), 4, max));
+            }
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Tone, tests::screen};
+    use super::*;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    #[test]
+    fn wide_characters_are_aligned_and_control_characters_spelled_out() {
+        let rows = vec![vec!["東京".into(), "a\nb\x1b[2J".into()], vec!["e\u{301}".into(), "c".into()]];
+        assert_eq!(table(&["A", "B"], rows, ""), "A      B\n東京   a\\nb\\u{1b}[2J\ne\u{301}      c\n");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn a_table_fits_loses_nothing_and_looks_the_same_in_colour(
+            rows in vec(vec("[x東]{1,12}( x{1,9}){0,6}", 4), 1..4),
+            max in 40_usize..140,
+        ) {
+            let screen = Screen { colour: true, width: Some(max), ..screen() };
+            let tinted = rows.iter().map(|row| row.iter().map(|it| screen.tint(Tone::Bad, it)).collect()).collect();
+            let plain = screen.table(&["A", "B", "C", "D"], rows.clone(), "");
+            prop_assert!(plain.lines().all(|line| line.width() <= max), "{}", plain);
+            prop_assert_eq!(plain.matches('x').count(), rows.concat().concat().matches('x').count());
+            prop_assert_eq!(uncoloured(&screen.table(&["A", "B", "C", "D"], tinted, "")), plain);
+        }
+
+        #[test]
+        fn no_text_or_width_lets_a_control_character_through(text in "(?s)(.|\x1b| ){0,60}", max in 0_usize..50) {
+            let screen = Screen { width: Some(max), ..screen() };
+            let shown = screen.fit(&text) + &screen.table(&["A", "B"], vec![vec![text; 2]], "");
+            prop_assert!(uncoloured(&shown).chars().all(|it| it == '\n' || !it.is_control()));
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Adding members by mistake, and reading without a quorum.
+
+use crate::daemon::*;
+use crate::program::*;
+use policies::MemberId;
+use supervisor::config::Home;
+use supervisor::init;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_address_changes_nothing_and_without_a_quorum_stale_data_is_marked() {
+    let (dir, one) = one_member().await;
+    let (file, addrs, nobody) = (dir.path().join("m2.bundle"), addresses(), addresses());
+    let (member, api) = (addrs.member.clone(), addrs.api.clone());
+    init::invite(&one.home, MemberId(2), addrs, &file, jiff::Timestamp::now()).unwrap();
+    let home = Home::new(dir.path().join("m2"));
+    init::join(&home, &file).unwrap();
+    let add = |member: &str, api: &str, option| {
+        run(&one, &["member", "add", "2", "--member-addr", member, "--api-addr", api, option])
+    };
+    let refused = |member: &str, api: &str, wrong: &str| {
+        let (code, _, told) = add(member, api, "--wait=1ms");
+        assert!(code == 1 && told.contains(wrong) && told.contains("nothing was changed"), "{code} {told}");
+        assert_eq!(one.store.members().len(), 1);
+    };
+    refused(&member, &api, "m2 does not answer");
+    let two = Daemon::start(home).await;
+    for wrong in [&nobody.member, &one.config.member.member_addr, &api] {
+        refused(wrong, &api, wrong);
+    }
+    for wrong in [&nobody.api, &one.config.member.api_addr, &member] {
+        refused(&member, wrong, wrong);
+    }
+    assert_eq!(add("no-port", &api, "--wait").0, 2);
+    assert_eq!(add(&nobody.member, &api, "--learner").0, 0);
+    assert!(add(&member, &api, "--wait").2.contains("`hactl member remove 2`"));
+    assert_eq!(run(&one, &["member", "remove", "2"]).0, 0);
+    assert_eq!(apply(&one, "[[node]]\nname = \"n1\"\n[[instance]]\nname = \"web\"\nnode = \"n1\"\n").0, 0);
+    let (code, said, told) = add(&member, &api, "--timeout=20s");
+    assert!(code == 0 && said.contains("m2 is now a voter"), "{told}");
+
+    two.end().await;
+    let (code, said, told) = run(&one, &["instance", "list"]);
+    assert!(code == 4 && said.contains("web    n1"), "{said}{told}");
+    assert!(
+        told.starts_with("No quorum. Stale data from member 1") && told.contains("Last recorded change"),
+        "{told}"
+    );
+    assert_eq!(run(&one, &["node", "show", "n9"]).0, 4, "one member cannot know that it does not exist");
+    let (code, said, _) = run(&one, &["instance", "list", "-o", "json", "--timeout=2s"]);
+    assert_eq!((code, said.as_str()), (4, ""));
+    one.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_of_another_cluster_is_refused() {
+    let ((_dir, one), (_other, foreign)) = (one_member().await, one_member().await);
+    let (member, api) = (&foreign.config.member.member_addr, &foreign.config.member.api_addr);
+    let (code, _, told) =
+        run(&one, &["member", "add", "2", "--member-addr", member, "--api-addr", api, "--wait=1ms"]);
+    assert!(code == 1 && told.contains("belongs to another cluster"), "{told}");
+    one.end().await;
+    foreign.end().await;
+}
