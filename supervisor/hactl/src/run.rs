@@ -14,23 +14,19 @@ use ::openstack::CallError;
 use policies::{Coverage, Documents, LogIndex, Loss, MemberId, NodeState};
 use reqwest::Method;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use std::fmt;
 use std::io::Read;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use supervisor::api::answers::{
     Committed, Described, Events, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, Members,
-    NodeDetail, NodeLine, NodePower, Status,
+    NodeDetail, NodeLine, NodePower,
 };
 use supervisor::api::explain::Explanation;
 use supervisor::api::{Applying, Code, Draining, Limited, NewMember, Powering, Reason, Switch, Transfer};
 use supervisor::client::{Client, ClientError};
 use supervisor::{clock, document, files};
-
-/// Pause before a new member is asked again whether it has caught up.
-const CAUGHT_UP_AGAIN: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(crate) enum Failure {
@@ -81,7 +77,7 @@ impl Failure {
                 | ClientError::Unreachable(_)
                 | ClientError::BadAnswer { .. } => 3,
                 ClientError::Refused(problem) => match problem.code {
-                    Code::Rejected | Code::BreaksCoverage | Code::NotThere => 1,
+                    Code::Rejected | Code::BreaksCoverage | Code::MemberUnreachable | Code::NotThere => 1,
                     Code::BadRequest | Code::TooLarge => 2,
                     Code::Broken => 3,
                     Code::NoQuorum | Code::NotYet => 4,
@@ -99,8 +95,8 @@ impl fmt::Display for Failure {
             Failure::NoAnswer(failure) => failure.fmt(f),
             Failure::Usage(why) | Failure::Local(why) | Failure::Ended(why) => write!(f, "hactl: {why}"),
             Failure::TimeOver { limit, last } => {
-                write!(f, "hactl: not done after {limit:?}, and it may go on")?;
-                if last.is_empty() { Ok(()) } else { write!(f, "; what was seen last: {last}") }
+                write!(f, "hactl: not done after {limit:?}; it may still finish")?;
+                if last.is_empty() { Ok(()) } else { write!(f, "; last state: {last}") }
             }
             Failure::Cluster(ClientError::Refused(problem)) => {
                 write!(f, "hactl: {}\n  {}", problem.error, problem.hint)
@@ -129,6 +125,7 @@ pub(crate) type Done = Result<ExitCode, Failure>;
 pub(crate) struct Session {
     pub(crate) client: Client,
     pub(crate) printer: Printer,
+    pub(crate) is_tenant: bool,
     context: ContextDetail,
     timeout: Duration,
 }
@@ -149,7 +146,13 @@ impl Session {
             }
         };
         let context = file.show(cluster)?;
-        Ok(Session { client, printer: Printer::new(cli), context, timeout: cli.timeout })
+        Ok(Session {
+            client,
+            printer: Printer::new(cli),
+            is_tenant: os_cloud.is_some(),
+            context,
+            timeout: cli.timeout,
+        })
     }
 
     /// The name of the cluster that is meant, if there are several.
@@ -182,7 +185,7 @@ impl Session {
             }
             Verb::Coverage { losing } => self.coverage(losing.as_deref()).await,
             Verb::Fence { node, reason, yes, wait } => {
-                self.confirm_node(&node, yes, "This cuts it off from power, volumes and network").await?;
+                self.confirm_node(&node, yes, "This cuts it off from power, storage and network").await?;
                 let path = format!("/v1/nodes/{}/fence", segment(&node));
                 let order = self.commit(&path, &Reason { reason }).await?;
                 self.wait_for_fence(wait.wait, order, &node).await
@@ -199,16 +202,6 @@ impl Session {
             Verb::Events { follow, about, since, limit } => self.events(follow, about, since, limit).await,
             Verb::Debug(DebugVerb::Bundle(bundling)) => self.bundle(&self.context, bundling).await,
             Verb::Context(_) | Verb::Completion { .. } | Verb::Man { .. } => Ok(ExitCode::SUCCESS),
-        }
-    }
-
-    /// Without a quorum any member's own memory is better than nothing, and the screen says what it is.
-    pub(crate) async fn read_status(&self) -> Result<Status, ClientError> {
-        match self.client.get("/v1/status").await {
-            Err(ClientError::Refused(problem)) if problem.code == Code::NoQuorum => {
-                self.client.get("/v1/status?local=true").await
-            }
-            answer => answer,
         }
     }
 
@@ -261,7 +254,7 @@ impl Session {
                 self.switch(&path(&name, "maintenance"), &Switch { on, reason, until }, force.force).await
             }
             NodeVerb::Drain { name, reason, shutdown, yes, force, wait } => {
-                self.confirm_node(&name, yes, "Its system is shut down, then it is fenced").await?;
+                self.confirm_node(&name, yes, "It will be shut down, then fenced").await?;
                 let node: NodeDetail = self.client.get(&format!("/v1/nodes/{}", segment(&name))).await?;
                 let (path, draining) = (path(&name, "drain"), Draining { reason, shutdown });
                 let committed: Committed =
@@ -285,7 +278,7 @@ impl Session {
             NodeVerb::Console(console) => console::attach(&self.client, &console).await,
             NodeVerb::Power(verb) => self.power(verb).await,
             NodeVerb::Nmi { name, reason, yes, wait } => {
-                let warning = "Its kernel dies; an instance on it fails over";
+                let warning = "Its kernel will crash, and its instance will fail over";
                 self.confirm_node(&name, yes, warning).await?;
                 let order = self.commit(&path(&name, "nmi"), &Reason { reason }).await?;
                 self.wait_for_hand(wait.wait, order, &name).await
@@ -304,7 +297,8 @@ impl Session {
             }
             PowerVerb::On { name, reason, wait } => (name, Powering { on: true, reason }, wait),
             PowerVerb::Off { name, reason, yes, wait } => {
-                self.confirm_node(&name, yes, "It is switched off at once, whatever it does").await?;
+                self.confirm_node(&name, yes, "It will be powered off immediately, without a shutdown")
+                    .await?;
                 (name, Powering { on: false, reason }, wait)
             }
         };
@@ -324,7 +318,7 @@ impl Session {
 
     pub(crate) async fn delete_node(&self, delete: NodeDelete) -> Done {
         let NodeDelete { name, reason, yes, force } = delete;
-        self.confirm_node(&name, yes, "It will not be watched, fenced or counted on any more").await?;
+        self.confirm_node(&name, yes, "It will no longer be monitored or used as a spare").await?;
         let path = format!("/v1/nodes/{}", segment(&name));
         let committed: Committed =
             self.order_gated(Method::DELETE, &path, &Reason { reason }, force.force).await?;
@@ -343,7 +337,7 @@ impl Session {
                 self.show_or_watch(watch, &path, screen).await
             }
             InstanceVerb::Evacuate { name, reason, yes, wait } => {
-                self.confirm_node_of(&name, yes, "Its node is fenced first").await?;
+                self.confirm_node_of(&name, yes, "Its node will be fenced first").await?;
                 let path = format!("/v1/instances/{}/evacuate", segment(&name));
                 let order = self.commit(&path, &Reason { reason }).await?;
                 self.wait_for_evacuation(wait.wait, order, &name).await
@@ -354,7 +348,7 @@ impl Session {
                 self.wait_for_backup(wait.wait, order, &name).await
             }
             InstanceVerb::Delete { name, reason, yes, force } => {
-                self.confirm_name(&name, yes, "Nothing will protect it any more")?;
+                self.confirm_name(&name, yes, "It will no longer be protected")?;
                 let path = format!("/v1/instances/{}", segment(&name));
                 let committed: Committed =
                     self.order_gated(Method::DELETE, &path, &Reason { reason }, force.force).await?;
@@ -394,17 +388,23 @@ impl Session {
                 self.show_or_watch(watch, "/v1/failovers", screen).await
             }
             FailoverVerb::Show { id, watch } => {
-                let path = format!("/v1/failovers/{}", segment(&id));
+                let path = format!("/v1/failovers/{}", failover_id(&id)?);
                 let screen = render::failover as fn(&FailoverDetail, &Screen) -> String;
                 self.show_or_watch(watch, &path, screen).await
             }
             FailoverVerb::Approve { instance, reason, wait } => {
                 let path = format!("/v1/instances/{}/approve", segment(&instance));
-                let order = self.commit(&path, &Reason { reason }).await?;
-                self.wait_for_approval(wait.wait, order, &instance).await
+                let mut order = self.commit(&path, &Reason { reason }).await;
+                if let Err(Failure::Cluster(ClientError::Refused(problem))) = &mut order
+                    && failover_id(&instance).is_ok()
+                {
+                    problem.hint =
+                        "approve takes an instance, not a failover id; see `hactl status`".to_owned();
+                }
+                self.wait_for_approval(wait.wait, order?, &instance).await
             }
             FailoverVerb::Cancel { id, reason } => {
-                self.order(&format!("/v1/failovers/{}/cancel", segment(&id)), &Reason { reason }).await
+                self.order(&format!("/v1/failovers/{}/cancel", failover_id(&id)?), &Reason { reason }).await
             }
         }
     }
@@ -435,41 +435,6 @@ impl Session {
         }
     }
 
-    async fn add_member(&self, new: &NewMember, learner: bool, wait: Option<Duration>) -> Done {
-        let began = Instant::now();
-        let mut committed: Committed = self.client.order(Method::POST, "/v1/members", new).await?;
-        let left = |limit: Duration| limit.saturating_sub(began.elapsed());
-        // As a learner first, for until then it cannot vote, and here it is told what it still lacks.
-        if let Err(failure) = self.wait_for_member(wait, new.id, true).await {
-            // It was added all the same.
-            self.print(&committed, render::committed)?;
-            return Err(failure);
-        }
-        if !learner {
-            let promoted = self.promote(new.id, left(wait.unwrap_or(self.timeout))).await?;
-            committed.index = promoted.index;
-            committed.events.extend(promoted.events);
-        }
-        self.print(&committed, render::committed)?;
-        self.wait_for_member(wait.filter(|_| !learner).map(left), new.id, false).await
-    }
-
-    /// Asks until the new member has caught up; the client itself asks again while the answer is "not yet".
-    async fn promote(&self, id: MemberId, limit: Duration) -> Result<Committed, Failure> {
-        let began = Instant::now();
-        loop {
-            let path = format!("/v1/members/{}/promote", id.0);
-            match self.client.order::<Committed>(Method::POST, &path, &()).await {
-                Err(ClientError::Refused(problem))
-                    if problem.code == Code::NotYet && began.elapsed() < limit =>
-                {
-                    tokio::time::sleep(CAUGHT_UP_AGAIN).await;
-                }
-                answer => return Ok(answer?),
-            }
-        }
-    }
-
     async fn events(
         &self,
         follow: bool,
@@ -489,10 +454,7 @@ impl Session {
             return self.follow(query).await;
         }
         let events: Events = self.client.get(&format!("/v1/events?{query}")).await?;
-        let screen = self.printer.screen();
-        let lines =
-            |events: &Events| events.events.iter().map(|event| render::event(event, &screen)).collect();
-        self.print(&events, lines)
+        self.print(&events, |events| render::events(&events.events, &self.printer.screen()))
     }
 
     /// Prints events as they happen; when a member goes away, goes on at another one after the last event seen.
@@ -500,15 +462,6 @@ impl Session {
         let mut feed = Feed::new(&self.client, query);
         while self.printer.print_event(&feed.next().await?)? == Reader::There {}
         Ok(ExitCode::SUCCESS)
-    }
-
-    pub(crate) async fn show<A: DeserializeOwned + Serialize>(
-        &self,
-        path: &str,
-        screen: impl Fn(&A, &Screen) -> String,
-    ) -> Done {
-        let answer: A = self.client.get(path).await?;
-        self.print(&answer, |answer| screen(answer, &self.printer.screen()))
     }
 
     async fn order(&self, path: &str, body: &impl Serialize) -> Done {
@@ -525,6 +478,12 @@ impl Session {
     pub(crate) fn print<A: Serialize>(&self, answer: &A, screen: impl Fn(&A) -> String) -> Done {
         self.printer.print(answer, screen)
     }
+}
+
+fn failover_id(text: &str) -> Result<policies::PlanId, Failure> {
+    text.parse().map_err(|_| {
+        Failure::Usage(format!("{text:?} is not a failover id (e.g. f123); see `hactl failover list`"))
+    })
 }
 
 /// A file, or standard input for `-`.
