@@ -67,6 +67,10 @@ lab-down: ## End the lab that is up
 test-openstack: ## OpenStack's real services (root, Debian 12): every call, whole failovers (TRIALS="hang hang-volume", default: all, half an hour)
 	@chaos-tests/openstack/test
 
+.PHONY: test-lvm
+test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO in QEMU (root, Debian 12; not in CI)
+	@ONLY=lvm chaos-tests/openstack/test
+
 test-released: programs ## Data, flags, routes and metrics of the last release still work (root; RELEASED_PROGRAMS=FILE: a rolling upgrade too)
 	@chaos-tests/released/check target/debug
 

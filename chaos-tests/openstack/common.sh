@@ -12,7 +12,10 @@ IPMI_BMCS=$((IPMI_NODES + PXE_NODES)) # those of the nodes `pxe1` and on come la
 P_SUSHY=$((BASE+1)) P_IPMI=$((BASE+230)) P_TGT=$((BASE+260)) P_MYSQL=$((BASE+306)) P_HTTP=$((BASE+380))
 P_IRONIC=$((BASE+385)) P_KEYSTONE=$((BASE+500)) P_RABBIT=$((BASE+672)) P_RDIST=$((BASE+673)) P_EPMD=$((BASE+674))
 P_NEUTRON=$((BASE+696)) P_CINDER=$((BASE+776)) P_TGT_STOCK=$((BASE+261))
+P_LVM=$((BASE+262)) P_LVM_TGT=$((BASE+263)) P_LVM_LIO=$((BASE+264))
 SERVICES="mariadb rabbit tgtd tgtd-stock keystone neutron cinder-api cinder-scheduler cinder-volume httpd sushy bmcproxy ipmi ironic"
+# uv compiles nothing. Without a bytecode cache, every program would compile thousands of modules at every start.
+unset PYTHONDONTWRITEBYTECODE
 
 # ---- processes
 
@@ -64,9 +67,9 @@ end() { # NAME
         pid=$(pid_of "$name")
         children=$(children_of "$pid")
         kill -CONT "$pid" 2> /dev/null # a BMC may have been frozen
-        kill "$pid" 2> /dev/null
+        case $name in tgtd*) kill -9 "$pid" ;; *) kill "$pid" ;; esac 2> /dev/null # tgtd ignores SIGTERM
         for try in $(seq 150); do running "$pid" || break; sleep .1; done
-        # tgtd ignores SIGTERM; children were read a moment ago, before their parent ended.
+        # The children were read a moment ago, before their parent ended.
         for pid in $pid $children; do running "$pid" && kill -9 "$pid" 2> /dev/null; done
     fi
     rm -f "$RUN/$name.pid" "$RUN/$name.start"
@@ -102,6 +105,8 @@ ready() { # SERVICE
         neutron) answers --fail "http://127.0.0.1:$P_NEUTRON/" ;;
         cinder-api) answers "http://127.0.0.1:$P_CINDER/" ;; # 300, several versions
         cinder-scheduler | cinder-volume) alive "$1" ;;
+        lvm-host) grep -q 'storage host is ready' "$LOG/$1.out" ;;
+        cinder-lvm) [ "$(grep -c 'Driver post RPC initialization completed' "$LOG/$1.out")" -eq 2 ] ;;
         ironic) answers --fail "http://127.0.0.1:$P_IRONIC/v1/" ;;
         ipmi) for node in $(seq "$IPMI_BMCS"); do alive "ipmi$node" || return 1; done ;;
     esac

@@ -1,7 +1,7 @@
-"""seed.py keystone|network|volume|nodes BASE [NODES IPMI_NODES PXE_NODES]: idempotent seeding over plain HTTP.
+"""seed.py keystone|network|volume|nodes BASE [BACKEND... | NODES IPMI_NODES PXE_NODES]: idempotent seeding over plain HTTP.
 seed.py instance BASE NAME: what an instance keeps wherever it runs, a Neutron port and a Cinder volume; prints their ids.
 seed.py revoke BASE: every token of the user `failover` is invalid.   seed.py status BASE VOLUME STATUS: Cinder's book says so."""
-import sys, time
+import collections, re, sys, time
 import requests
 
 what, base = sys.argv[1], int(sys.argv[2])
@@ -57,16 +57,19 @@ def network():
             call('POST', N + '/subnets', H, {'subnet': dict(network_id=n, cidr=cidr, ip_version=4, enable_dhcp=False)})
 
 
-def volume():
+def volume(backends):
     t, p = token('failover', 'service')
     C, H = f'{U["cinder"]}/v3/{p}', {'X-Auth-Token': t, 'OpenStack-API-Version': 'volume 3.71'}
     have = {x['name'] for x in call('GET', C + '/types', H)['volume_types']}
-    for n, spec in (('filetgt', {}), ('filetgt-multi', {'multiattach': '<is> True'}), ('tgtadm', {})):
-        if n not in have:
-            call('POST', C + '/types', H, {'volume_type': {'name': n, 'extra_specs': dict(spec, volume_backend_name=n.split('-')[0])}})
+    for backend in backends:
+        for n, spec in ((backend, {}), (backend + '-multi', {'multiattach': '<is> True'})):
+            if n not in have:
+                call('POST', C + '/types', H, {'volume_type': {'name': n, 'extra_specs': dict(spec, volume_backend_name=backend)}})
+    # Tests leave their volumes behind, and the default quota is ten.
+    call('PUT', f'{C}/os-quota-sets/{p}', H, {'quota_set': dict(volumes=-1, snapshots=-1)})
     # A volume that is made before the scheduler knows of a back end is in error for good.
     for _ in range(300):
-        if len(call('GET', C + '/scheduler-stats/get_pools', H)['pools']) == 2:
+        if set(backends) <= {re.split('[@#]', pool['name'])[1] for pool in call('GET', C + '/scheduler-stats/get_pools', H)['pools']}:
             return
         time.sleep(1)
     raise SystemExit('cinder-volume did not come up')
@@ -98,8 +101,8 @@ def status(volume, status):
     call('POST', f'{U["cinder"]}/v3/{p}/volumes/{volume}/action', H, {'os-reset_status': {'status': status}})
 
 
-# How a node gets a state further on its way to `available`; `error` is left by an undeployment that failed.
-FORWARD = {'enroll': 'manage', 'manageable': 'provide', 'error': 'deleted'}
+# How a node gets a state further on its way to `available`; an interrupted run leaves the last three.
+FORWARD = {'enroll': 'manage', 'manageable': 'provide', 'error': 'deleted', 'deploy failed': 'deleted', 'clean failed': 'manage'}
 
 
 # What a `pxe` node is cleaned by, as raw IPMI requests. CLEANS notes CLEANED in the event log (IPMI 2.0, 31.6 Add SEL Entry: an OEM record
@@ -122,9 +125,9 @@ def runbooks():
             call('PUT', f'{I}/runbooks/{name}/traits', H, dict(traits=[CLEANED]))
 
 
-def runbook(node, name):
+def runbook(node, name, ok=()):
     I, H = ironic()
-    call('PATCH', f'{I}/nodes/{node}', H, [dict(op='add', path='/driver_info/cleaning_runbook', value=name)])
+    call('PATCH', f'{I}/nodes/{node}', H, [dict(op='add', path='/driver_info/cleaning_runbook', value=name)], ok)
 
 
 def nodes(n_redfish, n_ipmi, n_pxe):
@@ -166,23 +169,40 @@ def nodes(n_redfish, n_ipmi, n_pxe):
             if s['name'] in owners:
                 owner = owners[s['name']]
                 call('PATCH', f'{I}/nodes/{u}', H, [dict(op='add', path='/owner', value=owner) if owner else dict(op='remove', path='/owner')])
-    pending = {s['name'] for s in specs}
-    end = time.time() + 60 + 30 * len(specs)
-    while pending and time.time() < end:
-        for name in sorted(pending):
-            j = call('GET', f'{I}/nodes/{name}?fields=provision_state,reservation,last_error', H)
-            st = j['provision_state']
-            if st in ('available', 'active'):
-                pending.discard(name)
-            elif not j['reservation'] and st in FORWARD:
-                call('PUT', f'{I}/nodes/{name}/states/provision', H, dict(target=FORWARD[st]), ok=(409,))
-        time.sleep(.5)
-    if pending:
-        raise SystemExit(f'not available in time: {sorted(pending)}')
+    make_available({s['name'] for s in specs})
     print(f'{len(specs)} nodes are there')
 
 
+def make_available(names):
+    """Brings each node that is not deployed to `available`, from wherever the last run left it."""
+    I, H = ironic()
+    tries, end = collections.Counter(), time.time() + 60 + 30 * len(names)
+    while True:
+        nodes, page = [], dict(next=I + '/nodes?fields=name,provision_state,reservation,maintenance,last_error,driver_info')
+        while page.get('next'):
+            page = call('GET', page['next'], H)
+            nodes += [node for node in page['nodes'] if node['name'] in names]
+        pending = [node for node in nodes if node['provision_state'] not in ('available', 'active')]
+        if not pending:
+            return
+        for node in pending:
+            name, state = node['name'], node['provision_state']
+            can_move = state in FORWARD and not node['reservation']
+            if time.time() > end or can_move and tries[name, state] == 2:
+                raise SystemExit(f'{name} is stuck in `{state}` (last error: {node["last_error"]}); see log/ironic.log')
+            if not can_move:
+                continue
+            # 409: the power sync has locked the node; the next round tries again.
+            if node['driver_info'].get('cleaning_runbook') == 'CUSTOM_FAILS':
+                runbook(name, 'CUSTOM_CLEANS', ok=(409,))
+            elif node['maintenance']:
+                call('DELETE', f'{I}/nodes/{name}/maintenance', H, ok=(409,))
+            elif call('PUT', f'{I}/nodes/{name}/states/provision', H, dict(target=FORWARD[state]), ok=(409,)) is None:
+                tries[name, state] += 1
+        time.sleep(1)
+
+
 if __name__ == '__main__':
-    {'keystone': keystone, 'network': network, 'volume': volume, 'instance': lambda: instance(sys.argv[3]),
+    {'keystone': keystone, 'network': network, 'volume': lambda: volume(sys.argv[3:]), 'instance': lambda: instance(sys.argv[3]),
      'revoke': revoke, 'status': lambda: status(*sys.argv[3:5]), 'runbook': lambda: runbook(*sys.argv[3:5]),
      'nodes': lambda: nodes(*map(int, sys.argv[3:6]))}[what]()
