@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use vocabulary::{Finding, NodeId};
 
-/// Who uses a volume according to the inventory: nodes with their initiator names.
+/// Who uses a volume according to the inventory: nodes with their initiator names, or at a cloud their UUIDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Initiators {
     /// The node that runs its instance; absent during a failover.

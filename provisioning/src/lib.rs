@@ -296,7 +296,7 @@ impl Provider for Backend {
             Backend::Boot(boot) => boot.check(check, deadline).await,
             Backend::Exec(exec) => exec.check(check, described, deadline).await,
             Backend::Iscsi(iscsi) => iscsi.check(check, described, deadline).await,
-            Backend::Openstack(cloud) => cloud.check(check, deadline).await,
+            Backend::Openstack(cloud) => cloud.check(check, described, deadline).await,
         }
     }
 

@@ -7,7 +7,7 @@
 //! those before it were answered: no copy of them is on its way.
 
 use crate::inventory::Census;
-use crate::{ProviderError, State, Wish};
+use crate::{Initiators, ProviderError, State, Wish};
 use ::openstack::{
     Attachment, CallError, Cloud, ConfigDrive, No, Node, NodeUuid, Peer, Port, PortChange, PortId, PortUuid,
     ProvisionState, ProvisionTarget, Snapshot, SnapshotState, Volume, VolumeId, VolumeState, VolumeTarget,
@@ -132,7 +132,12 @@ impl Openstack {
         Ok(Census { everything: everything?, trunks, claimant: self.claimant.clone() })
     }
 
-    pub(crate) async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
+    pub(crate) async fn check(
+        &self,
+        check: &Check,
+        described: &Initiators,
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
         match check {
             Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
                 let read = self.cloud.volumes().volume(&id(volume.volume.as_str())?, deadline).await;
@@ -141,7 +146,7 @@ impl Openstack {
                         Finding::Faulty("its status is error".to_owned())
                     }
                     Ok(volume) if matches!(check, Check::Volume(_)) => {
-                        self.backend_doubt(&volume).map_or(Finding::Fine, Finding::Unprovable)
+                        self.check_revocation(&volume, described, deadline).await?
                     }
                     Ok(_) => Finding::Fine,
                     Err(error) if error.is_absent() => Finding::Absent(vocabulary::causes(&error)),

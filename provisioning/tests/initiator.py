@@ -2,10 +2,15 @@
 """initiator.py write|half-open HOST:PORT TARGET INITIATOR [USER SECRET]: an initiator for tests of the iscsi provider.
 
 write: logs in (libiscsi), writes a growing number into block 0 until it fails, prints each number. Never logs in again.
-half-open: begins a login, says `begun`, ends it when a line comes on standard input, and prints `in` or `refused`."""
-import ctypes as C, socket, struct, sys
+half-open: begins a login, says `begun`, ends it when a line comes on standard input, and prints `in` or `refused`.
 
-def write(portal, target, initiator, user=None, secret=None):
+initiator.py keep-writing iscsi://USER%SECRET@HOST:PORT/TARGET/LUN INITIATOR: writes ten times a second for as long as the session
+lasts. Answers each line on standard input with `true` or `false`: whether the next write succeeded."""
+import ctypes as C, re, select, socket, struct, sys
+
+CHECK_CONDITION = 2
+
+def writes(portal, target, initiator, user=None, secret=None, lun=1, insist=False):
     lib = C.CDLL("libiscsi.so.7")
     for name in ("iscsi_create_context", "iscsi_write10_sync"):
         getattr(lib, name).restype = C.c_void_p
@@ -16,17 +21,37 @@ def write(portal, target, initiator, user=None, secret=None):
     lib.iscsi_set_noautoreconnect(context, 1)
     if user:
         lib.iscsi_set_initiator_username_pwd(context, user.encode(), secret.encode())
-    if lib.iscsi_full_connect_sync(context, portal.encode(), 1):
+    if lib.iscsi_full_connect_sync(context, portal.encode(), lun):
         sys.exit("login: " + lib.iscsi_get_error(context).decode())
     number = 0
     while True:
         number += 1
         block = C.create_string_buffer(struct.pack(">Q", number).ljust(512, b"\0"), 512)
-        task = lib.iscsi_write10_sync(context, 1, 0, block, 512, 512, 0, 0, 0, 0, 0)
+        task = lib.iscsi_write10_sync(context, lun, 0, block, 512, 512, 0, 0, 0, 0, 0)
         # struct scsi_task begins with its status.
-        if not task or C.cast(task, C.POINTER(C.c_int)).contents.value:
+        status = C.cast(task, C.POINTER(C.c_int)).contents.value if task else -1
+        if status and not (insist and status == CHECK_CONDITION):
             sys.exit("write: " + lib.iscsi_get_error(context).decode())
+        yield None if status else number
+
+def write(*where):
+    for number in writes(*where):
         print(number, flush=True)
+
+def keep_writing(url, initiator):
+    user, secret, portal, target, lun = re.fullmatch("iscsi://(.*)%(.*)@(.*)/(.*)/(.*)", url).groups()
+    session = writes(portal, target, initiator, user, secret, int(lun), insist=True)
+    while True:
+        asked = select.select([sys.stdin], [], [], 0.1)[0]
+        if asked and not sys.stdin.readline():
+            return
+        try:
+            written = next(session, None)
+        except SystemExit as failure:
+            written = None
+            print(initiator, failure, file=sys.stderr)
+        if asked:
+            print("true" if written else "false", flush=True)
 
 def half_open(portal, target, initiator):
     host, port = portal.split(":")
@@ -63,4 +88,4 @@ def half_open(portal, target, initiator):
     print("in" if status == 0 else "refused", flush=True)
     sys.stdin.readline()
 
-{"write": write, "half-open": half_open}[sys.argv[1]](*sys.argv[2:])
+{"write": write, "keep-writing": keep_writing, "half-open": half_open}[sys.argv[1]](*sys.argv[2:])

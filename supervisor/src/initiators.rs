@@ -12,7 +12,8 @@ pub(crate) fn described(state: &ClusterState, check: &Check) -> Initiators {
     let active = record.and_then(|record| state.nodes.get(&record.node));
     let active = active.filter(|node| matches!(node.state, NodeState::Active { .. }));
     let (Some(record), Some(active)) = (record, active) else { return Initiators::default() };
-    let named = |it: &NodeRecord| Some((it.node.name.clone(), it.node.initiator.clone()?));
+    let provider = state.providers.get(&volume.provider);
+    let named = |it: &NodeRecord| Some((it.node.name.clone(), it.node.known_to(provider?)?.to_owned()));
     let pool = state.policies.get(&record.policy).map(|it| &it.policy.spares.labels);
     let in_pool = |it: &&NodeRecord| pool.into_iter().flatten().all(|label| has(it, label));
     let spares = state.nodes.values().filter(|it| could_take(it, &record.instance)).filter(in_pool);

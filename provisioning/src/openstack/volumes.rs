@@ -34,8 +34,34 @@ impl Openstack {
         Ok(isolated(held.reading(), self.revocation_doubt(&held.volume, holder, deadline).await?))
     }
 
+    /// What would stop a revoke from the active node, or leave it unproven.
+    pub(super) async fn check_revocation(
+        &self,
+        volume: &Volume,
+        described: &Initiators,
+        deadline: Instant,
+    ) -> Result<Finding, ProviderError> {
+        let Some((node, holder)) = &described.active else {
+            return Ok(self.volume_doubt(volume).map_or(Finding::Fine, Finding::Unprovable));
+        };
+        let held = self.held_with_server(volume.id.as_str(), holder, deadline).await?;
+        if held.is_taken() {
+            return Ok(Finding::Faulty(format!(
+                "held by another server than {node} ({}); correct the instance's `volumes`, or detach it in Cinder",
+                held.reading()
+            )));
+        }
+        Ok(self.revocation_doubt(volume, holder, deadline).await?.map_or(Finding::Fine, Finding::Unprovable))
+    }
+
     /// Why a detached node might still reach this volume, whichever node it is.
-    pub(super) fn backend_doubt(&self, volume: &Volume) -> Option<String> {
+    fn volume_doubt(&self, volume: &Volume) -> Option<String> {
+        // The export stays, and LIO reports success for a name that it does not know (`delete_initiator` in cinder/cmd/rtstool.py).
+        if volume.multiattach {
+            let why = "a multi-attach volume stays exported, and Cinder does not report who still uses it; \
+                       give the node a second fencing device";
+            return Some(why.to_owned());
+        }
         match volume.backend() {
             Some(backend) if self.trust.volume_backends.contains(&backend) => None,
             Some(backend) => Some(format!(
@@ -56,7 +82,7 @@ impl Openstack {
         holder: &str,
         deadline: Instant,
     ) -> Result<Option<String>, ProviderError> {
-        if let Some(why) = self.backend_doubt(volume) {
+        if let Some(why) = self.volume_doubt(volume) {
             return Ok(Some(why));
         }
         let node = self.node(Some(holder), deadline).await?;
@@ -97,6 +123,13 @@ impl Openstack {
             match is_shared {
                 true => volumes.delete_attachment(&attachment.id, permit, deadline).await?,
                 false => volumes.detach(attachment, permit, deadline).await?,
+            }
+        }
+        // An attachment that outlives its detach would keep the spare out. Where it is the evidence for a proof, it must stay.
+        if !is_shared && self.volume_doubt(&held.volume).is_some() {
+            let left = volumes.attachments(&held.volume.id, deadline).await?;
+            for attachment in held.by_ironic.iter().filter(|own| left.iter().any(|it| it.id == own.id)) {
+                volumes.delete_attachment(&attachment.id, permit, deadline).await?;
             }
         }
         for attachment in &held.by_nova {

@@ -1,6 +1,7 @@
 //! The cloud as a provider, against real Keystone, Ironic, Neutron and Cinder, which `make test-openstack` starts.
 
 mod habits;
+mod lvm;
 
 use crate::testbed::{self, address};
 use crate::{Always, is_done};
@@ -42,8 +43,8 @@ impl Bed {
             [("boot_iso".to_owned(), format!("http://{}/images/img.iso", address(380)))].into();
         let user_data = Some("#cloud-config\n# {instance} in {epoch} on {node}\n".to_owned());
         let deployments = [("web".to_owned(), Deployment { instance_info, user_data })].into();
-        let trust =
-            CloudTrust { volume_backends: ["testbed@filetgt".to_owned()].into(), port_unbinding: true };
+        let volume_backends = ["testbed@filetgt", "storage@lvm-lioadm"].map(str::to_owned).into();
+        let trust = CloudTrust { volume_backends, port_unbinding: true };
         let kind =
             ProviderKind::Openstack { cloud: access, secret: Sealed(String::new()), deployments, trust };
         let provider = backend(&kind, "nobody");
@@ -69,6 +70,9 @@ impl Bed {
     async fn send(&self, method: &str, offset: u16, path: &str, body: Value) -> reqwest::Response {
         let request = self.http.request(method.parse().unwrap(), format!("http://{}{path}", address(offset)));
         let request = request.header("x-auth-token", &self.token).header("content-type", "application/json");
+        // Cinder ends connections only for a service.
+        let is_for_service = body.get("os-terminate_connection").is_some();
+        let request = if is_for_service { request.header("x-service-token", &self.token) } else { request };
         let request = request
             .header("openstack-api-version", if offset == 385 { "baremetal 1.90" } else { "volume 3.71" });
         // Neutron takes no body in a DELETE.
@@ -107,8 +111,8 @@ impl Bed {
     }
 
     /// Attaches a volume to a node for an instance, with a recorded connector, as Nova does.
-    async fn attach(&self, volume: &VolumeId, side: &Side, instance: &str) {
-        let connector = json!({ "initiator": format!("iqn.2026-01.test:{}", side.name), "host": side.name,
+    async fn attach(&self, volume: &VolumeId, name: &str, instance: &str) {
+        let connector = json!({ "initiator": format!("iqn.2026-01.test:{name}"), "host": name,
             "ip": "127.0.0.1", "platform": "x86_64", "os_type": "linux", "multipath": false });
         let wish = json!({ "volume_uuid": volume, "instance_uuid": instance, "connector": connector });
         let made = self.raw("POST", 776, "/v3/attachments", json!({ "attachment": wish })).await;
@@ -306,7 +310,7 @@ async fn a_volume_is_taken_from_a_node_and_noted_at_another() {
         name: SnapshotName::Failover(PlanId(7)),
         keep: 1,
     };
-    bed.attach(&volume, &old, old.uuid.as_str()).await;
+    bed.attach(&volume, old.name.as_str(), old.uuid.as_str()).await;
 
     for (action, side) in
         [(attach(&spare.name), &spare), (keep.clone(), &spare), (revoke(&spare.name), &spare)]
@@ -355,18 +359,18 @@ async fn a_volume_of_several_is_taken_from_one() {
     let volume = bed.new_volume("filetgt-multi").await;
     let (provider, id) = (|| "cloud".parse().unwrap(), volume.as_str().parse().unwrap());
     for side in &sides {
-        bed.attach(&volume, side, side.uuid.as_str()).await;
+        bed.attach(&volume, side.name.as_str(), side.uuid.as_str()).await;
     }
     let revoke = Action::Revoke { node: old.name.clone(), provider: provider(), volume: id };
     let outcome = bed.does(revoke.clone(), &old.uuid).await;
-    assert_unproven(&outcome, "storage_interface");
+    assert_unproven(&outcome, "multi-attach");
     assert_eq!(bed.holders(&volume).await, [other.uuid.to_string()].into());
     let volume_id = volume.as_str().parse().unwrap();
     let give = Action::Attach { node: spare.name.clone(), provider: provider(), volume: volume_id, index: 0 };
     let outcome = bed.does(give, &spare.uuid).await;
     assert!(is_done(&outcome), "{outcome:?}");
     // Late copies of a leader that was deposed take nothing from the others.
-    assert_unproven(&bed.does(revoke, &old.uuid).await, "storage_interface");
+    assert_unproven(&bed.does(revoke, &old.uuid).await, "multi-attach");
     assert_eq!(bed.holders(&volume).await, [other.uuid.to_string()].into());
     bed.fresh("ipmi3").await;
 }

@@ -1,6 +1,7 @@
 //! What differs between the moods of a cloud, beyond the rows that all providers share.
 
 use super::*;
+use provisioning::{Initiators, check_against};
 use serde_json::json;
 
 fn action(is_it: fn(&Action) -> bool) -> Action {
@@ -28,6 +29,70 @@ async fn what_cannot_be_proven_is_known_beforehand() {
                 (finding, _) => panic!("{mood:?}, {asked}: {finding:?}"),
             }
         }
+    }
+}
+
+/// What is found beforehand of a volume whose instance runs on this node, and how the revoke then ends.
+async fn check_and_revoke(device: &Device, volume: &str, holder: &str) -> (Finding, Outcome) {
+    let (backend, deadline) = (backend(device), Instant::now() + PATIENCE);
+    let node: NodeId = "n1".parse().unwrap();
+    let volume = Volume { provider: "cloud".parse().unwrap(), volume: volume.parse().unwrap() };
+    let described = Initiators { active: Some((node.clone(), holder.to_owned())), spares: vec![] };
+    let finding = check_against(&backend, &Check::Volume(volume.clone()), &described, deadline).await;
+    let revoke = Action::Revoke { node, provider: volume.provider, volume: volume.volume };
+    (finding, carry_out(&backend, &effect(&revoke, 7), Some(holder), &Always, deadline).await)
+}
+
+#[tokio::test]
+async fn a_volume_of_another_server_is_reported_beforehand() {
+    let ended = check_and_revoke(&Device::start(CLOUD, Script::Obey).await, cloud::HELD, cloud::NODE).await;
+    let (Finding::Faulty(why), Outcome::Refused(Refusal::HeldByOther(_))) = &ended else {
+        panic!("{ended:?}")
+    };
+    assert!(why.contains(cloud::ACTIVE), "{why}");
+}
+
+#[tokio::test]
+async fn what_even_a_trusted_back_end_cannot_prove_is_reported_beforehand() {
+    let device = Device::start(CLOUD, Script::Obey).await;
+    for (volume, holder, reason) in
+        [(cloud::SHARED, cloud::ACTIVE, "multi-attach"), (cloud::FREE, cloud::OTHER, "volume connector")]
+    {
+        let ended = check_and_revoke(&device, volume, holder).await;
+        let (Finding::Unprovable(before), Outcome::Done(Seen::Asked(after))) = &ended else {
+            panic!("{ended:?}")
+        };
+        assert!(before.contains(reason) && after.contains(reason), "{ended:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_attachment_that_outlives_its_detach_is_deleted_only_where_that_proves_nothing() {
+    let [(revoke, _), _] = isolations();
+    let untrusted = Device::start(Face::Cloud(Mood::Epoxy), Script::KeepAttachment).await;
+    let outcome = run(&untrusted, &revoke, 7, &Always, PATIENCE).await;
+    assert!(matches!(outcome, Outcome::Done(Seen::Asked(_))), "{outcome:?}");
+    let outcome = in_vain(&Device::start(CLOUD, Script::KeepAttachment).await, &revoke).await;
+    assert!(matches!(outcome, Outcome::Unknown(_)), "{outcome:?}");
+}
+
+/// At one cloud, so each step meets what the earlier ones left.
+#[tokio::test]
+async fn the_steps_of_a_failover_succeed_in_order_in_every_mood() {
+    let [_, close, attach, vif, snapshot, boot, _, clean, claim] = cloud_actions().try_into().unwrap();
+    for mood in Mood::ALL {
+        let device = Device::start(Face::Cloud(mood), Script::Obey).await;
+        crate::done(run(&device, &claim, 7, &Always, PATIENCE).await);
+        match (check_and_revoke(&device, cloud::HELD, cloud::ACTIVE).await, mood.isolates()) {
+            ((Finding::Fine, outcome), true) if is_done(&outcome) => {}
+            ((Finding::Unprovable(_), Outcome::Done(Seen::Asked(_))), false) => {}
+            (ended, _) => panic!("{mood:?}: {ended:?}"),
+        }
+        for step in [&close, &snapshot, &attach, &vif, &boot, &clean] {
+            let outcome = run(&device, step, 7, &Always, PATIENCE).await;
+            assert!(succeeded(&device, step, &outcome), "{mood:?}, {step}: {outcome:?}");
+        }
+        assert_eq!(device.changes(), 8, "{mood:?}");
     }
 }
 

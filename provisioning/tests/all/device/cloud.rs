@@ -22,6 +22,8 @@ pub(crate) const OTHER: &str = "99999999-9999-4999-8999-999999999999";
 /// A volume in use, and one that nobody has.
 pub(crate) const HELD: &str = "22222222-2222-4222-8222-222222222222";
 pub(crate) const FREE: &str = "33333333-3333-4333-8333-333333333333";
+/// A multi-attach volume.
+pub(crate) const SHARED: &str = "34343434-3434-4434-8434-343434343434";
 /// The port that is bound to the node, and one that is bound to nothing.
 pub(crate) const BOUND: &str = "44444444-4444-4444-8444-444444444444";
 pub(crate) const LOOSE: &str = "55555555-5555-4555-8555-555555555555";
@@ -89,6 +91,14 @@ pub(super) async fn answer(
             panic!("Ironic would forget no volume of a node that it has noted as on")
         }
         ("PATCH", _) => return answered(&node(mood, &seen.lock().unwrap())),
+        ("DELETE", path)
+            if path.ends_with(ATTACHMENT) && seen.lock().unwrap().done.contains_key("detached") =>
+        {
+            if matches!(script, Script::KeepAttachment) {
+                seen.lock().unwrap().done.insert("revoked".to_owned(), vec![]);
+            }
+            return answered(&json!({ "attachments": [] }));
+        }
         (method, path) if path.ends_with(ATTACHMENT) || wish["os-detach"]["attachment_id"] == ATTACHMENT => {
             assert_eq!(
                 method == "DELETE",
@@ -98,6 +108,9 @@ pub(super) async fn answer(
             assert!(as_service, "Cinder would ask Nova");
             let is_first = seen.lock().unwrap().done.contains_key("disconnected");
             assert!(is_first, "storage would go on serving the node, and nothing would show it");
+            if method == "POST" {
+                seen.lock().unwrap().done.insert("detached".to_owned(), vec![]);
+            }
             ("revoked", answered(&json!({ "attachments": [] })))
         }
         ("PUT", path) if path.starts_with("/v2.0/ports/") => {
@@ -145,7 +158,7 @@ pub(super) async fn answer(
             panic!("the connection is dropped by intention");
         }
         Script::Lose => panic!("the connection is dropped by intention"),
-        Script::Lie => {}
+        Script::Lie | Script::KeepAttachment => {}
         Script::ObeyAfterLooks(looks) => seen.lock().unwrap().late = Some((looks, what, made)),
         Script::Answer(status) => return StatusCode::from_u16(status).unwrap().into_response(),
         other => unreachable!("{other:?} is no cloud's manner"),
@@ -190,7 +203,7 @@ async fn look(script: Script, mood: Mood, seen: &Mutex<Seen>, path: &str, query:
         ["v3", "volumes", volume] => {
             let status = if *volume == HELD && !has("revoked") { "in-use" } else { "available" };
             json!({ "volume": { "id": volume, "status": status, "size": 1, "metadata": {},
-                "os-vol-host-attr:host": mood.volume_host() } })
+                "multiattach": *volume == SHARED, "os-vol-host-attr:host": mood.volume_host() } })
         }
         ["v3", "attachments"] => {
             let volume = if query.contains(HELD) { HELD } else { FREE };
@@ -203,8 +216,10 @@ async fn look(script: Script, mood: Mood, seen: &Mutex<Seen>, path: &str, query:
             json!({ "snapshots": made.into_iter().collect::<Vec<_>>() })
         }
         ["v1", "volume", "targets"] => {
-            json!({ "targets": if has("attached") { vec![target()] } else { vec![] } })
+            let is_noted = has("attached") && query.contains(NODE);
+            json!({ "targets": if is_noted { vec![target()] } else { vec![] } })
         }
+        ["v1", "volume", "connectors"] if query.contains(OTHER) => json!({ "connectors": [] }),
         ["v1", "volume", "connectors"] => {
             let id = "2e4e4e4e-0000-4000-8000-00000000c0de";
             json!({ "connectors": [{ "uuid": id, "node_uuid": NODE, "type": "iqn", "connector_id": "iqn.n1" }] })

@@ -88,7 +88,9 @@ fn manners(script: Script) -> String {
                 .to_owned()
         }
         Script::NeverApply | Script::ChangedMeanwhile => unreachable!("a switch's manners"),
-        Script::Fails | Script::Lose | Script::ForgotToSwitchOff => unreachable!("a cloud's manners"),
+        Script::Fails | Script::Lose | Script::ForgotToSwitchOff | Script::KeepAttachment => {
+            unreachable!("a cloud's manners")
+        }
     }
 }
 

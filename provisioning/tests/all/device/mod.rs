@@ -45,6 +45,8 @@ pub(crate) enum Script {
     Lose,
     /// A cloud that has noted a fenced node as on.
     ForgotToSwitchOff,
+    /// Cinder accepts `os-detach` and keeps the attachment until it is deleted.
+    KeepAttachment,
     /// It acknowledges and changes nothing.
     Lie,
     /// It acknowledges; the change shows after so many looks.
@@ -230,7 +232,9 @@ async fn answer(
         Script::HangOnLook | Script::Garbage | Script::HasNothing | Script::LookAnswers(_) => {
             unreachable!("a change without a look")
         }
-        Script::Fails | Script::Lose | Script::ForgotToSwitchOff => unreachable!("a cloud's manners"),
+        Script::Fails | Script::Lose | Script::ForgotToSwitchOff | Script::KeepAttachment => {
+            unreachable!("a cloud's manners")
+        }
         Script::NeverApply | Script::ChangedMeanwhile | Script::Flood | Script::Complains => {
             unreachable!("a switch's manners")
         }

@@ -3,7 +3,7 @@
 use super::*;
 use vocabulary::{SwitchPort, Volume};
 
-fn revoke(volume: &VolumeId, side: &Side) -> Action {
+pub(super) fn revoke(volume: &VolumeId, side: &Side) -> Action {
     Action::Revoke {
         node: side.name.clone(),
         provider: "cloud".parse().unwrap(),
@@ -12,15 +12,23 @@ fn revoke(volume: &VolumeId, side: &Side) -> Action {
 }
 
 /// Attaches with Ironic's three calls (ironic/common/cinder.py). Returns the URL to log in at, with the CHAP secret.
-async fn attach_as_ironic(bed: &Bed, volume: &VolumeId, name: &str, instance: &str) -> String {
+pub(super) async fn attach_as_ironic(bed: &Bed, volume: &VolumeId, name: &str, instance: &str) -> String {
     let act = async |body| bed.raw("POST", 776, &format!("/v3/volumes/{volume}/action"), body).await;
     act(json!({ "os-reserve": {} })).await;
-    let connector = json!({ "initiator": format!("iqn.2026-01.test:{name}"), "host": instance });
-    let answer = act(json!({ "os-initialize_connection": { "connector": connector } })).await;
+    let url = connect(bed, volume, name, instance).await;
     act(json!({ "os-attach": { "instance_uuid": instance, "mountpoint": "ironic_mountpoint" } })).await;
+    url
+}
+
+/// Exports the volume to this initiator and returns the URL.
+pub(super) async fn connect(bed: &Bed, volume: &VolumeId, name: &str, host: &str) -> String {
+    let connector = json!({ "initiator": format!("iqn.2026-01.test:{name}"), "host": host });
+    let body = json!({ "os-initialize_connection": { "connector": connector } });
+    let answer = bed.raw("POST", 776, &format!("/v3/volumes/{volume}/action"), body).await;
+    let data = &answer["connection_info"]["data"];
     let [user, secret, portal, target] = ["auth_username", "auth_password", "target_portal", "target_iqn"]
-        .map(|key| answer["connection_info"]["data"][key].as_str().unwrap());
-    format!("iscsi://{user}%{secret}@{portal}/{target}/1")
+        .map(|key| data[key].as_str().unwrap());
+    format!("iscsi://{user}%{secret}@{portal}/{target}/{}", data["target_lun"])
 }
 
 fn logs_in(side: &Side, url: &str) -> bool {
@@ -60,7 +68,7 @@ async fn a_volume_that_nova_attached_for_the_nodes_server_is_revoked() {
     let bed = Bed::new().await;
     let (old, volume) = (Side::fresh(&bed, "san2").await, bed.new_volume("filetgt").await);
     let server = "abababab-abab-4bab-8bab-abababababab";
-    bed.attach(&volume, &old, server).await;
+    bed.attach(&volume, old.name.as_str(), server).await;
     let url = format!("iscsi://{}/iqn.2010-10.org.openstack:volume-{volume}/1", address(260));
     assert!(logs_in(&old, &url));
     let patch = async |change: Value| {
