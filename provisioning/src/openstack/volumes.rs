@@ -44,14 +44,18 @@ impl Openstack {
         let Some((node, holder)) = &described.active else {
             return Ok(self.volume_doubt(volume).map_or(Finding::Fine, Finding::Unprovable));
         };
-        let held = self.held_with_server(volume.id.as_str(), holder, deadline).await?;
+        // In parallel: a check has only seconds.
+        let (held, doubt) = tokio::try_join!(
+            self.held_with_server(volume.id.as_str(), holder, deadline),
+            self.revocation_doubt(volume, holder, deadline)
+        )?;
         if held.is_taken() {
             return Ok(Finding::Faulty(format!(
                 "held by another server than {node} ({}); correct the instance's `volumes`, or detach it in Cinder",
                 held.reading()
             )));
         }
-        Ok(self.revocation_doubt(volume, holder, deadline).await?.map_or(Finding::Fine, Finding::Unprovable))
+        Ok(doubt.map_or(Finding::Fine, Finding::Unprovable))
     }
 
     /// Why a detached node might still reach this volume, whichever node it is.
@@ -85,13 +89,13 @@ impl Openstack {
         if let Some(why) = self.volume_doubt(volume) {
             return Ok(Some(why));
         }
-        let node = self.node(Some(holder), deadline).await?;
+        let (node, peer) = tokio::try_join!(self.node(Some(holder), deadline), self.peer(holder, deadline))?;
         // Ironic gets access first and records the attachment afterwards (`attach_volumes` in ironic/common/cinder.py).
         let why = if !matches!(volume.status, VolumeState::Available | VolumeState::InUse) {
             "in this status a node may have access without an attachment; check the volume in Cinder"
         } else if node.storage_interface.as_deref() != Some("cinder") {
             "the node does not get its volumes through Cinder; set its storage_interface to cinder"
-        } else if self.peer(holder, deadline).await?.is_none() {
+        } else if peer.is_none() {
             "storage was not told whom to lock out; give the node a volume connector in Ironic"
         } else {
             return Ok(None);
