@@ -183,6 +183,8 @@ impl Host {
     /// The same; this one has to remember.
     fn start_daemon(&mut self) {
         self.daemon = None;
+        // A child that the old daemon had just forked holds its listener until it execs.
+        wait_for("the old listener to close", || std::net::TcpStream::connect(self.api).is_err());
         let mut daemon = Process(self.ha_storage().stderr(self.log("ha-storage.log")).spawn().unwrap());
         wait_for("ha-storage", || {
             let said = || fs::read_to_string(self.path("ha-storage.log")).unwrap();
