@@ -302,7 +302,7 @@ impl Builder<'_> {
         let dir = self.dir.join("machines").join(node.as_str());
         std::fs::create_dir_all(&dir).map_err(system(format!("make directory {}", dir.display())))?;
         let mut paths = Vec::new();
-        for (index, name) in ["a", "b"].into_iter().enumerate() {
+        for (index, name) in ["a", "b", "management"].into_iter().enumerate() {
             let ways = nic::plug(tasks, &self.world, node, index, &rack.members)
                 .await
                 .map_err(system(format!("plug network {name} of {node} in")))?;

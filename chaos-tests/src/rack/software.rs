@@ -7,7 +7,7 @@
 
 use super::offspring::Offspring;
 use super::qmp::{self, Button};
-use super::world::World;
+use super::world::{MANAGEMENT_PATH, World};
 use super::{hex, locked};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -170,7 +170,9 @@ impl Software {
         self.dir.join("agent.toml")
     }
 
-    fn agent_toml(&self, epoch: Epoch, writes: bool) -> io::Result<String> {
+    fn agent_toml(&self, epoch: Epoch, is_instance: bool) -> io::Result<String> {
+        // An instance has only its own networks, so closing its ports silences it.
+        let paths = self.paths.iter().take(MANAGEMENT_PATH + usize::from(!is_instance));
         let config = AgentConfig {
             node: self.node.as_str(),
             key: &self.agent_key,
@@ -178,8 +180,9 @@ impl Software {
             epoch: epoch.0,
             interval: self.heartbeat.to_string(),
             inventory: false,
-            write_probe: writes.then(|| WriteProbe { file: self.dir.join("written"), mode: "age-of-file" }),
-            paths: self.paths.iter().map(|(name, members)| AgentPath { name, members }).collect(),
+            write_probe: is_instance
+                .then(|| WriteProbe { file: self.dir.join("written"), mode: "age-of-file" }),
+            paths: paths.map(|(name, members)| AgentPath { name, members }).collect(),
         };
         toml::to_string(&config).map_err(io::Error::other)
     }

@@ -24,6 +24,9 @@ use tokio::time::Instant;
 /// Events kept for the report; older ones are forgotten, so that a rack can run for days.
 const EVENTS_MAX: usize = 10_000;
 
+/// The index of the management network among a machine's paths. It runs over either cable, whatever the switch ports are set to.
+pub const MANAGEMENT_PATH: usize = 2;
+
 /// Which of a machine's cables are plugged in, and whether it has a supply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cables {
@@ -252,6 +255,9 @@ impl World {
 
     /// True if the node's network path number `index` carries traffic: cable, supply and switch port.
     pub fn passes(&self, node: &NodeId, index: usize) -> bool {
+        if index == MANAGEMENT_PATH {
+            return self.cables(node).is_some_and(|cables| cables.supply && (cables.a || cables.b));
+        }
         let plugged = self
             .cables(node)
             .is_some_and(|cables| cables.supply && [cables.a, cables.b].get(index).copied().unwrap_or(false));

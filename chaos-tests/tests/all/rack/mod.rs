@@ -2,7 +2,7 @@
 
 mod fence;
 mod machines;
-pub(crate) mod provider;
+mod provider;
 
 use chaos_tests::rack::world::Report;
 use chaos_tests::rack::{Binaries, Description, Rack, RackSpec};

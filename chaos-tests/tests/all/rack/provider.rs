@@ -42,7 +42,7 @@ fn close(number: usize) -> Action {
     Action::ClosePort { node: node(number), provider: "rack".parse().unwrap(), port }
 }
 
-pub(crate) fn open(number: usize) -> Action {
+fn open(number: usize) -> Action {
     let (port, mac) = (format!("sw-a/{number}"), Some("02:00:00:0a:00:01".to_owned()));
     Action::OpenPort {
         node: node(number),
@@ -74,7 +74,7 @@ async fn run(rack: &Rack, action: Action, token: u64, time: Duration) -> Outcome
     carry_out(&backend, &effect, Some(&initiator), &Always, Instant::now() + time).await
 }
 
-pub(crate) async fn done(rack: &Rack, action: Action, token: u64) {
+async fn done(rack: &Rack, action: Action, token: u64) {
     let outcome = run(rack, action.clone(), token, PATIENCE).await;
     assert!(matches!(outcome, Outcome::Done(Seen::ReadBack(_))), "{action}: {outcome:?}");
 }

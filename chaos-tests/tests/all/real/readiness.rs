@@ -1,7 +1,7 @@
 //! What an operator learns before a node dies: a real member and `hactl` against the rack's BMCs.
 
 use super::{program, run, with_agent};
-use crate::rack::{eventually, node, provider, start_with};
+use crate::rack::{eventually, node, start_with};
 use chaos_tests::rack::{Life, Rack, RackSpec};
 use policies::{Documents, FenceDevice, Identity, Node, Sealed};
 use std::process::{Child, Command, Stdio};
@@ -113,8 +113,6 @@ async fn wrong_passwords_and_swapped_or_doubled_bmcs_are_reported_beforehand() {
 async fn a_drilled_spare_is_off_and_covers_again() {
     let (member, rack) = Member::with_rack().await;
     fails(member.hactl("spare drill node-1"), "not a free spare");
-    // The rack has no management network, and a drill opens no port.
-    provider::done(&rack, provider::open(2), 1).await;
     let said = member.hactl("spare drill node-2 --wait=1m").unwrap();
     assert!(said.contains("drill passed: answered"), "{said}");
     assert_eq!(rack.status().machines[&node(2)].life, Life::Off);
