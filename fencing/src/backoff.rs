@@ -2,12 +2,12 @@
 //!
 //! It belongs to one description of one device: a new password is tried at once.
 
-use crate::check::failed_login;
 use crate::fence::millis;
 use crate::power::DriverError;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
+use vocabulary::FenceFault;
 
 /// After one refusal, which may have been a hiccup of the device. Also the pace of a fence that keeps being refused.
 const PAUSE_SHORT: Duration = Duration::from_secs(60);
@@ -29,6 +29,7 @@ pub(crate) struct Backoff(Mutex<Option<Pause>>);
 
 #[derive(Debug)]
 struct Pause {
+    fault: FenceFault,
     why: String,
     until: Instant,
     /// When a command last cut it short.
@@ -42,7 +43,7 @@ impl Backoff {
     /// The last refusal, while the pause lasts.
     pub(crate) fn admit(&self) -> Result<(), DriverError> {
         match self.pause().as_ref().filter(|pause| Instant::now() < pause.until) {
-            Some(pause) => Err(DriverError::NotAdmitted(pause.why.clone())),
+            Some(pause) => Err(DriverError::NotAdmitted(pause.fault, pause.why.clone())),
             None => Ok(()),
         }
     }
@@ -50,15 +51,16 @@ impl Backoff {
     /// After a login; `None`: it succeeded.
     pub(crate) fn record(&self, error: Option<&DriverError>) {
         let mut pause = self.pause();
-        match error.map(failed_login) {
+        match error {
             None => *pause = None,
-            Some(None) => {}
-            Some(Some(why)) => {
+            // A full session table is found before any password is, so it counts towards no lockout.
+            Some(DriverError::NotAdmitted(fault, why)) if *fault != FenceFault::SessionsFull => {
                 let length = if pause.is_some() { PAUSE_LONG } else { PAUSE_SHORT };
                 let why = format!("{why}; logins paused for {} to avoid a lockout", millis(length));
                 let lifted = pause.as_ref().and_then(|pause| pause.lifted);
-                *pause = Some(Pause { why, until: Instant::now() + length, lifted });
+                *pause = Some(Pause { fault: *fault, why, until: Instant::now() + length, lifted });
             }
+            Some(_) => {}
         }
     }
 
@@ -83,7 +85,7 @@ mod tests {
     use super::*;
 
     /// The seconds at which a login is sent by somebody who wants one every 10 s and is refused each time.
-    async fn logins(why: &str, urgency: Option<Urgency>, seconds: u64) -> Vec<u64> {
+    async fn logins(fault: FenceFault, urgency: Option<Urgency>, seconds: u64) -> Vec<u64> {
         let (backoff, mut sent) = (Backoff::default(), vec![]);
         for second in (0..seconds).step_by(10) {
             if let Some(urgency) = urgency {
@@ -91,7 +93,7 @@ mod tests {
             }
             if backoff.admit().is_ok() {
                 sent.push(second);
-                backoff.record(Some(&DriverError::NotAdmitted(why.to_owned())));
+                backoff.record(Some(&DriverError::NotAdmitted(fault, String::new())));
             }
             tokio::time::advance(Duration::from_secs(10)).await;
         }
@@ -100,9 +102,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn polling_never_fails_three_logins_in_ten_minutes() {
-        assert_eq!(logins("wrong password", None, 2000).await, [0, 60, 960, 1860]);
-        assert_eq!(logins("wrong password", Some(Urgency::Command), 140).await, [0, 10, 70, 130]);
-        assert_eq!(logins("wrong password", Some(Urgency::Operator), 30).await, [0, 10, 20]);
-        assert_eq!(logins("all its sessions are taken", None, 30).await, [0, 10, 20]);
+        assert_eq!(logins(FenceFault::Password, None, 2000).await, [0, 60, 960, 1860]);
+        assert_eq!(logins(FenceFault::Password, Some(Urgency::Command), 140).await, [0, 10, 70, 130]);
+        assert_eq!(logins(FenceFault::Password, Some(Urgency::Operator), 30).await, [0, 10, 20]);
+        assert_eq!(logins(FenceFault::SessionsFull, None, 30).await, [0, 10, 20]);
     }
 }

@@ -1,10 +1,17 @@
-//! Tries a fence device up to the last harmless step: login, power state, identity, permission to switch.
+//! Tries a fence device up to the last harmless step: login, power state, identity, permission to switch, speed.
 //!
 //! It has no permit, so it cannot change anything.
 
+use crate::fence::millis;
 use crate::power::{DriverError, PowerDriver};
+use std::error::Error;
+use std::io;
+use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{DeviceCheck, FenceFault, FenceFinding, Identity, Permission, Refusal};
+use vocabulary::{BootDevice, DeviceCheck, FenceFault, FenceFinding, Identity, Millis, Permission, Refusal};
+
+/// A fence is a reading, the command and two readings. One more allows for power that does not drop at once.
+const FENCE_REQUESTS: u32 = 5;
 
 /// What a driver finds out beyond a look.
 #[derive(Debug, Default)]
@@ -12,13 +19,17 @@ pub struct Access {
     /// See [`DeviceCheck::peer`].
     pub peer: Option<String>,
     pub permission: Permission,
-    pub finding: Option<FenceFinding>,
+    /// The time for one request, from drivers whose look may take several.
+    pub request_time: Option<Duration>,
+    /// The override that a power-on sets, and the most requests that this takes.
+    pub boot: Option<(BootDevice, u32)>,
+    pub findings: Vec<FenceFinding>,
 }
 
 impl Access {
     pub(crate) fn denied(why: &str) -> Access {
-        let finding = Some(FenceFinding::blocking(FenceFault::Permission, why));
-        Access { peer: None, permission: Permission::Denied, finding }
+        let findings = vec![FenceFinding::blocking(FenceFault::Permission, why)];
+        Access { permission: Permission::Denied, findings, ..Access::default() }
     }
 }
 
@@ -29,35 +40,61 @@ pub async fn check(
     expected: &Identity,
     deadline: Instant,
 ) -> DeviceCheck {
-    let look = match driver.look(deadline.min(Instant::now() + driver.look_max())).await {
+    let begun = Instant::now();
+    let look = match driver.look(deadline.min(begun + driver.look_max())).await {
         Ok(look) => look,
-        Err(error) => return refused(device, &error.into()),
+        Err(error) => {
+            return DeviceCheck { device, findings: vec![finding(error)], ..DeviceCheck::default() };
+        }
     };
-    let Access { peer, permission, finding: found } = match expected.admits(&look.identity) {
-        Ok(()) => driver.access(deadline).await.map_err(Refusal::from),
-        Err(stranger) => Err(stranger),
+    let look_time = begun.elapsed();
+    let Access { peer, permission, request_time, boot, findings } = match expected.admits(&look.identity) {
+        Ok(()) => driver.access(deadline).await,
+        Err(stranger) => Err(DriverError::NotPermitted(stranger)),
     }
-    .unwrap_or_else(|refusal| Access { finding: Some(finding(&refusal)), ..Access::default() });
-    let findings = found.into_iter().collect();
-    DeviceCheck { device, power: Some(look.power), guid: look.identity.guid, peer, permission, findings }
+    .unwrap_or_else(|error| Access { findings: vec![finding(error)], ..Access::default() });
+    // The faster of the two, so that a single stall is no finding.
+    let request_time = request_time.map_or(look_time, |time| time.min(look_time));
+    let time_for = |requests: u32| Millis::secs(millis(request_time * requests).0.div_ceil(1000).max(1));
+    let commands = 1 + boot.map_or(0, |(_, requests)| requests);
+    DeviceCheck {
+        device,
+        power: Some(look.power),
+        guid: look.identity.guid,
+        peer,
+        permission,
+        fence_needs: time_for(FENCE_REQUESTS),
+        // After the first reading, the commands get half of the time that is left.
+        start_needs: time_for(1 + 2 * commands),
+        boot_device: boot.map(|(device, _)| device),
+        findings,
+    }
 }
 
-/// The check of a device that could not even be read.
+/// The check of a device for which there is no driver.
 pub fn refused(device: String, refusal: &Refusal) -> DeviceCheck {
-    DeviceCheck { device, findings: vec![finding(refusal)], ..DeviceCheck::default() }
+    DeviceCheck { device, findings: vec![refusal_finding(refusal)], ..DeviceCheck::default() }
 }
 
-/// Refusals are part of the log's format and carry their cause as text, so the drivers' phrases tell the kinds apart. A phrase
-/// that is missed only makes the advice less exact.
-pub(crate) fn finding(refusal: &Refusal) -> FenceFinding {
+pub(crate) fn finding(error: DriverError) -> FenceFinding {
+    match error {
+        DriverError::Handshake(fault, why) | DriverError::NotAdmitted(fault, why) => {
+            FenceFinding::blocking(fault, &why)
+        }
+        DriverError::Forbidden(why) => FenceFinding::blocking(FenceFault::Permission, &why),
+        DriverError::NotPermitted(_)
+        | DriverError::Unreachable { .. }
+        | DriverError::Refused(_)
+        | DriverError::Unclear(_)
+        | DriverError::NoAnswer { .. } => refusal_finding(&error.into()),
+    }
+}
+
+fn refusal_finding(refusal: &Refusal) -> FenceFinding {
     let (fault, why) = match refusal {
         Refusal::NotConfigured(why) => (FenceFault::Settings, why),
-        Refusal::NotAdmitted(why) => (login_fault(why), why),
-        Refusal::Unreachable(why) if why.contains("certificate") || why.contains("TLS") => {
-            (FenceFault::Certificate, why)
-        }
+        Refusal::NotAdmitted(why) => (FenceFault::Login, why),
         Refusal::Unreachable(why) => (FenceFault::Unreachable, why),
-        Refusal::DeviceRefused(why) if why.contains("403 Forbidden") => (FenceFault::Permission, why),
         Refusal::DeviceRefused(why) | Refusal::HeldByOther(why) => (FenceFault::Unreadable, why),
         Refusal::WrongIdentity { expected, found } => {
             (FenceFault::Identity, &format!("expected GUID {expected}, found {found}"))
@@ -69,19 +106,16 @@ pub(crate) fn finding(refusal: &Refusal) -> FenceFinding {
     FenceFinding::blocking(fault, why)
 }
 
-fn login_fault(why: &str) -> FenceFault {
-    const PHRASES: [(&str, FenceFault); 5] = [
-        (" 401", FenceFault::Password),
-        ("all its sessions", FenceFault::SessionsFull),
-        ("wrong password", FenceFault::Password),
-        ("no such user", FenceFault::Password),
-        ("privilege level", FenceFault::Permission),
-    ];
-    PHRASES.iter().find(|(phrase, _)| why.contains(phrase)).map_or(FenceFault::Login, |(_, fault)| *fault)
-}
-
-/// The device's words, if it may count this error as a failed login. A full session table is found before any password is.
-pub(crate) fn failed_login(error: &DriverError) -> Option<&str> {
-    let DriverError::NotAdmitted(why) = error else { return None };
-    (login_fault(why) != FenceFault::SessionsFull).then_some(why)
+/// The TLS error among the causes, if there is one, and its fault.
+pub(crate) fn tls_cause<'a>(error: &'a (dyn Error + 'static)) -> Option<(FenceFault, &'a rustls::Error)> {
+    if let Some(tls) = error.downcast_ref::<rustls::Error>() {
+        // `General` comes from our verifier of pinned certificates.
+        let is_certificate = matches!(tls, rustls::Error::InvalidCertificate(_) | rustls::Error::General(_));
+        return Some((if is_certificate { FenceFault::Certificate } else { FenceFault::Tls }, tls));
+    }
+    match error.downcast_ref::<io::Error>() {
+        // Its `source` skips the error that it wraps.
+        Some(io) => tls_cause(io.get_ref()?),
+        None => tls_cause(error.source()?),
+    }
 }

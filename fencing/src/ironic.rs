@@ -5,14 +5,14 @@
 //!
 //! One of these is made for each effect: what Ironic was told in it decides what a reading is worth.
 
-use crate::check::Access;
+use crate::check::{Access, tls_cause};
 use crate::power::{Act, Bmc, DriverError, Look, PowerDriver, Weight};
 use openstack::{CallError, Cloud, FENCED_BY, No, Node, NodeUuid, PowerState, PowerTarget};
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{Identity, Permit, Power};
+use vocabulary::{FenceFault, Identity, Permit, Power};
 
 /// Longest time in which Ironic takes a command: four calls, one of which may wait for the node's lock, which Ironic itself does
 /// for two or three seconds before it says no.
@@ -187,8 +187,9 @@ impl PowerDriver for Ironic {
     async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
         let Some(bmc) = self.bmc() else { return Ok(Access::default()) };
         self.read(deadline).await?;
-        let Access { peer, finding, .. } = bmc.access(deadline).await?;
-        Ok(Access { peer, finding: finding.filter(|finding| !finding.blocks), ..Access::default() })
+        let Access { peer, request_time, mut findings, .. } = bmc.access(deadline).await?;
+        findings.retain(|finding| !finding.blocks && finding.fault != FenceFault::BootOverride);
+        Ok(Access { peer, request_time, findings, ..Access::default() })
     }
 
     fn act_max(&self) -> Duration {
@@ -229,12 +230,17 @@ fn unsent(error: CallError) -> DriverError {
     let what = vocabulary::causes(&error);
     match error {
         CallError::NotPermitted { why, .. } => DriverError::NotPermitted(why),
-        CallError::Refused { no: No::NotAdmitted, .. } => DriverError::NotAdmitted(what),
+        CallError::Refused { no: No::NotAdmitted, .. } => {
+            DriverError::NotAdmitted(FenceFault::Password, what)
+        }
         CallError::Refused { .. } | CallError::Locked { .. } | CallError::Unclear { .. } => {
             DriverError::Refused(what)
         }
         CallError::Unreachable { .. } | CallError::NoAnswer { .. } | CallError::Unusable { .. } => {
-            DriverError::Unreachable { what, source: None }
+            match tls_cause(&error) {
+                Some((fault, _)) => DriverError::Handshake(fault, what),
+                None => DriverError::Unreachable { what, source: None },
+            }
         }
     }
 }

@@ -12,7 +12,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{FenceDevice, Identity, Millis, Permit, Power, Refusal};
+use vocabulary::{FenceDevice, FenceFault, Identity, Millis, Permit, Power, Refusal};
 
 /// Time for a command, unless the driver has a limit of its own.
 const ACT_MAX: Duration = Duration::from_secs(3);
@@ -154,8 +154,15 @@ pub enum DriverError {
         /// What the operating system said, if it said anything.
         source: Option<std::io::Error>,
     },
+    /// The TLS handshake failed, so the request was not sent.
+    #[error("{1}")]
+    Handshake(FenceFault, String),
+    /// The login was refused.
+    #[error("{1}")]
+    NotAdmitted(FenceFault, String),
+    /// The device did nothing, because our user lacks a privilege.
     #[error("{0}")]
-    NotAdmitted(String),
+    Forbidden(String),
     /// The device said no, and that certainly means that it did nothing.
     #[error("{0}")]
     Refused(String),
@@ -173,6 +180,12 @@ pub enum DriverError {
 }
 
 impl DriverError {
+    /// A boot override was refused, for this reason.
+    pub(crate) fn boot_refused(why: &str) -> DriverError {
+        let fix = FenceFault::BootOverride.fix();
+        DriverError::Refused(format!("boot override refused, not switched on: {why}; {fix}"))
+    }
+
     /// The error of a step before a power command. Whatever became of that step, the command was not sent.
     pub(crate) fn before_power(self) -> DriverError {
         match self {
@@ -180,7 +193,9 @@ impl DriverError {
             DriverError::Unclear(why) => DriverError::Refused(why),
             DriverError::NotPermitted(_)
             | DriverError::Unreachable { .. }
-            | DriverError::NotAdmitted(_)
+            | DriverError::Handshake(..)
+            | DriverError::NotAdmitted(..)
+            | DriverError::Forbidden(_)
             | DriverError::Refused(_) => self,
         }
     }
@@ -191,7 +206,9 @@ impl DriverError {
             DriverError::NoAnswer { .. } | DriverError::Unclear(_) => true,
             DriverError::NotPermitted(_)
             | DriverError::Unreachable { .. }
-            | DriverError::NotAdmitted(_)
+            | DriverError::Handshake(..)
+            | DriverError::NotAdmitted(..)
+            | DriverError::Forbidden(_)
             | DriverError::Refused(_) => false,
         }
     }
@@ -206,8 +223,11 @@ impl From<DriverError> for Refusal {
                 Some(source) => Refusal::Unreachable(format!("{what}: {source}")),
                 None => Refusal::Unreachable(what),
             },
-            DriverError::NotAdmitted(why) => Refusal::NotAdmitted(why),
-            DriverError::Refused(why) | DriverError::Unclear(why) => Refusal::DeviceRefused(why),
+            DriverError::Handshake(_, why) => Refusal::Unreachable(why),
+            DriverError::NotAdmitted(_, why) => Refusal::NotAdmitted(why),
+            DriverError::Forbidden(why) | DriverError::Refused(why) | DriverError::Unclear(why) => {
+                Refusal::DeviceRefused(why)
+            }
             error @ DriverError::NoAnswer { .. } => Refusal::Unreachable(error.to_string()),
         }
     }

@@ -2,6 +2,8 @@
 //!
 //! A result is a belief and is lost with the leadership. It never stops a fence from being tried.
 
+mod speed;
+
 use crate::policy::After;
 use crate::readiness::{REASONS_MAX, Trouble, isolated, spread};
 use crate::state::ClusterState;
@@ -162,7 +164,7 @@ impl FenceChecks {
     /// The checks to begin, each with whether an operator asked for it.
     pub(crate) fn due(&mut self, state: &ClusterState, now: Mono) -> Vec<(NodeId, bool)> {
         if self.compare_at.take_if(|at| *at <= now).is_some() {
-            self.compare();
+            self.compare(state);
         }
         let mut due = vec![];
         while self.in_flight.len() < IN_FLIGHT_MAX && self.queue.first().is_some_and(|(at, _)| *at <= now) {
@@ -202,13 +204,15 @@ impl FenceChecks {
         }
         let is_fine = levels.iter().all(|level| level.findings.is_empty());
         // Fence agents keep no pause after a wrong password, for they cannot tell one. So only one check comes early.
-        let rests = is_fine || entry.has_agents() && entry.answer.0 == levels;
+        let is_same = entry.answer.0.iter().map(|it| &it.findings).eq(levels.iter().map(|it| &it.findings));
+        let rests = is_fine || entry.has_agents() && is_same;
         entry.answer = (levels, now);
         self.schedule(node, now + if rests { spread(node.as_str(), CHECK_EVERY) } else { CHECK_AGAIN });
     }
 
-    /// Finds nodes whose devices lead to one machine, and publishes the results.
-    fn compare(&mut self) {
+    /// Finds nodes whose devices lead to one machine or are too slow, and publishes the results.
+    fn compare(&mut self, state: &ClusterState) {
+        let deadlines = speed::Deadlines::of(state);
         let mut owners: BTreeMap<String, BTreeSet<NodeId>> = BTreeMap::new();
         for (name, entry) in &self.nodes {
             for mark in entry.answer.0.iter().flat_map(|level| level.peer.iter().chain(&level.guid)) {
@@ -218,7 +222,8 @@ impl FenceChecks {
         for (name, entry) in &mut self.nodes {
             let other = |mark: &String| owners.get(mark)?.iter().find(|other| *other != name);
             let mut levels = entry.answer.0.clone();
-            for level in &mut levels {
+            for (number, level) in levels.iter_mut().enumerate() {
+                level.findings.extend(deadlines.missed(name, number, level));
                 level.findings.extend(shared(&entry.node, level, other));
             }
             entry.levels = levels.into();
@@ -323,6 +328,43 @@ mod tests {
         assert_eq!(checks.due(&state, Mono(1000)).len(), 1);
         let readiness = checks.readiness(&due[0], Mono(1000)).unwrap();
         assert!(readiness.pending && readiness.summary().is_none());
+    }
+
+    #[test]
+    fn a_slow_device_is_held_against_the_policy_in_force() {
+        let under = |policy: &str| {
+            let node = |n| {
+                format!(
+                    "[[node]]\nname = 'n{n}'\nfencing = [{{ driver = 'ipmi', address = 'b{n}', user = 'u', password = 'p' }}]\n"
+                )
+            };
+            let instance = |n| format!("[[instance]]\nname = 'i{n}'\nnode = 'n{n}'\npolicy = '{policy}'\n");
+            described(&(0..4).map(node).chain((0..3).map(instance)).collect::<String>()).unwrap()
+        };
+        let (mut checks, due) = started(&under("cautious"));
+        for (node, seconds) in due.iter().zip([5, 6, 11, 11]) {
+            let (fence_needs, start_needs) = (Millis::secs(seconds), Millis::secs(seconds));
+            checks.answered(
+                node,
+                vec![DeviceCheck { fence_needs, start_needs, ..DeviceCheck::default() }],
+                Mono(0),
+            );
+        }
+        let mut found = |policy| {
+            checks.describe(&under(policy), Mono(0));
+            assert_eq!(checks.due(&under(policy), Mono(1000)), [], "no device is asked again");
+            let findings = due.iter().flat_map(|node| &checks.levels(node)[0].findings);
+            findings.map(|it| format!("{}: {}", it.blocks, it.detail)).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            found("quick"),
+            [
+                "false: a fence needs 6s, policy quick has fencing.level_deadline = 5s",
+                "true: a fence needs 11s, policy quick has fencing.level_deadline = 5s",
+                "false: a power-on needs 11s, policy quick has takeover.step_deadline = 10s",
+            ]
+        );
+        assert_eq!(found("cautious"), [""; 0]);
     }
 
     #[test]

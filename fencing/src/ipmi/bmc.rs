@@ -362,7 +362,11 @@ impl PowerDriver for Bmc {
     }
 
     async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
-        Ok(self.0.access(deadline).await)
+        // A second sample of the answer time: the BMC may have been busy with something else during the first.
+        self.look(deadline.min(Instant::now() + LOOK_MAX)).await?;
+        let mut access = self.0.access(deadline).await;
+        self.check_boot(&mut access, deadline).await;
+        Ok(access)
     }
 
     fn retry_login(&self, urgency: Urgency) {
@@ -393,11 +397,14 @@ impl PowerDriver for Bmc {
 fn answered<T>(result: Result<T, DriverError>) -> Result<Result<T, DriverError>, DriverError> {
     match result {
         Ok(read) => Ok(Ok(read)),
-        Err(error @ (DriverError::Refused(_) | DriverError::Unclear(_))) => Ok(Err(error)),
+        Err(error @ (DriverError::Forbidden(_) | DriverError::Refused(_) | DriverError::Unclear(_))) => {
+            Ok(Err(error))
+        }
         Err(
             error @ (DriverError::NotPermitted(_)
             | DriverError::Unreachable { .. }
-            | DriverError::NotAdmitted(_)
+            | DriverError::Handshake(..)
+            | DriverError::NotAdmitted(..)
             | DriverError::NoAnswer { .. }),
         ) => Err(error),
     }

@@ -18,7 +18,7 @@ use crate::power::DriverError;
 use ipmi_rs_core::connection::{IpmiCommand, Message};
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
-use vocabulary::Identity;
+use vocabulary::{FenceFault, Identity};
 
 /// Wait for the answer to a set-up message. OpenBMC needs over a second for RAKP 1 under load (openbmc-test-automation,
 /// issue 2111). Higher: a lost datagram costs more.
@@ -74,7 +74,10 @@ pub(super) async fn open(
     })?;
     let proof = response.result.map_err(turned_away)?;
     if proof != check {
-        return Err(not_admitted("its session key differs from ours: is a K_g set on the BMC?"));
+        return Err(not_admitted(
+            FenceFault::Login,
+            "its session key differs from ours: is a K_g set on the BMC?",
+        ));
     }
     let mut live = Live::new(line, session);
     set_privilege(&mut live, login, within(STEP_WAIT_MAX)).await?;
@@ -96,7 +99,10 @@ async fn open_session(line: &mut Line, login: &Login, deadline: Instant) -> Resu
     .await?;
     let opened = response.result.map_err(turned_away)?;
     if opened.algorithms != login.suite.algorithms() || opened.bmc_session == 0 {
-        return Err(not_admitted("it answered with another cipher suite than the configured one"));
+        return Err(not_admitted(
+            FenceFault::Login,
+            "it answered with another cipher suite than the configured one",
+        ));
     }
     Ok(opened)
 }
@@ -135,7 +141,7 @@ async fn rakp12(
         return Ok(handshake);
     }
     abandon(line, opened, Status::INVALID_CHECK);
-    Err(not_admitted("wrong password, or a user name that it does not know"))
+    Err(not_admitted(FenceFault::Password, "wrong password, or a user name that it does not know"))
 }
 
 /// Tells the BMC to free the slot of a half-open session at once (IPMI 2.0 §13.22).
@@ -183,15 +189,18 @@ fn answers(asked: Payload, got: Payload) -> bool {
 
 /// A status of the setup as a failure. A BMC that has lost the half-open session in between is tried again.
 fn turned_away(status: Status) -> Failed {
-    if status == Status::INVALID_SESSION || status == Status::INACTIVE_SESSION {
-        Failed::Restart
-    } else {
-        not_admitted(&status.to_string())
-    }
+    let fault = match status {
+        Status::INVALID_SESSION | Status::INACTIVE_SESSION => return Failed::Restart,
+        Status::NO_RESOURCES | Status::NO_RESOURCES_FOR_ROLE => FenceFault::SessionsFull,
+        Status::UNAUTHORIZED_NAME | Status::INVALID_CHECK => FenceFault::Password,
+        Status::UNAUTHORIZED_ROLE => FenceFault::Permission,
+        Status(_) => FenceFault::Login,
+    };
+    not_admitted(fault, &status.to_string())
 }
 
-fn not_admitted(why: &str) -> Failed {
-    Failed::For(DriverError::NotAdmitted(format!("no session with the BMC: {why}")))
+fn not_admitted(fault: FenceFault, why: &str) -> Failed {
+    Failed::For(DriverError::NotAdmitted(fault, format!("no session with the BMC: {why}")))
 }
 
 /// A new session may do what a USER may, whatever RAKP 1 asked for, until this command (IPMI 2.0 §22.18).
@@ -200,11 +209,17 @@ async fn set_privilege(live: &mut Live, login: &Login, deadline: Instant) -> Res
     let answer = live.exchange(&mut request, None, true, &mut 0, deadline).await?;
     match (answer.completion, answer.data.first()) {
         (0, Some(granted)) if granted & 0x0f >= login.privilege => Ok(()),
-        (0, _) => Err(not_admitted("it granted a lower privilege level than the configured one")),
-        (0x80 | 0x81, _) => Err(not_admitted("the user may not have the configured privilege level")),
-        (code, _) => {
-            Err(not_admitted(&format!("Set Session Privilege Level gave completion code {code:#04x}")))
+        (0, _) => Err(not_admitted(
+            FenceFault::Permission,
+            "it granted a lower privilege level than the configured one",
+        )),
+        (0x80 | 0x81, _) => {
+            Err(not_admitted(FenceFault::Permission, "the user may not have the configured privilege level"))
         }
+        (code, _) => Err(not_admitted(
+            FenceFault::Login,
+            &format!("Set Session Privilege Level gave completion code {code:#04x}"),
+        )),
     }
 }
 

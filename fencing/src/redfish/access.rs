@@ -1,7 +1,7 @@
 //! Whether our Redfish user may switch the power, read from its account. No reset is ever posted to find out.
 
-use super::Redfish;
-use super::model::{Collection, Reset};
+use super::model::{Collection, Reset, System};
+use super::{Redfish, boot};
 use crate::check::Access;
 use crate::power::DriverError;
 use serde_json::Value;
@@ -15,16 +15,26 @@ const ACCOUNTS_MAX: usize = 16;
 
 impl Redfish {
     pub(super) async fn read_access(&self, deadline: Instant) -> Result<Access, DriverError> {
+        let begun = Instant::now();
         let (_, system) = self.system(deadline).await?;
+        let request_time = Some(begun.elapsed());
+        let mut access = Access { request_time, ..self.permission(&system, deadline).await };
+        if let Some(device) = self.0.settings.boot_device {
+            boot::check(&system, device, &mut access);
+        }
+        Ok(access)
+    }
+
+    async fn permission(&self, system: &System, deadline: Instant) -> Access {
         if let Err(why) = system.reset(&[Reset::ForceOff]) {
-            return Ok(Access::denied(&why));
+            return Access::denied(&why);
         }
         match self.account(deadline).await {
-            Ok(account) => Ok(account.as_ref().map(access).unwrap_or_default()),
+            Ok(account) => account.as_ref().map(access).unwrap_or_default(),
             // A fence does not need the account service.
             Err(error) => {
                 tracing::debug!(%error, "read our account; the permission stays unverified");
-                Ok(Access::default())
+                Access::default()
             }
         }
     }
@@ -38,7 +48,7 @@ impl Redfish {
                     return Ok(Some(account));
                 }
                 // Other users' accounts may be closed to us.
-                Ok(_) | Err(DriverError::Refused(_)) => {}
+                Ok(_) | Err(DriverError::Forbidden(_) | DriverError::Refused(_)) => {}
                 Err(error) => return Err(error),
             }
         }

@@ -7,10 +7,11 @@
 
 use super::client::{Client, Verb};
 use super::model::System;
+use crate::check::Access;
 use crate::power::DriverError;
 use serde_json::json;
 use tokio::time::Instant;
-use vocabulary::{BootDevice, Permit};
+use vocabulary::{BootDevice, FenceFault, FenceFinding, Permit};
 
 /// Tries the system at `path` and then its settings resource, each with the mode and then without.
 pub(super) async fn set(
@@ -21,12 +22,7 @@ pub(super) async fn set(
     permit: &dyn Permit,
     deadline: Instant,
 ) -> Result<(), DriverError> {
-    let (target, mode) = match device {
-        BootDevice::Pxe => ("Pxe", "Legacy"),
-        BootDevice::PxeUefi => ("Pxe", "UEFI"),
-        BootDevice::Disk => ("Hdd", "Legacy"),
-        BootDevice::DiskUefi => ("Hdd", "UEFI"),
-    };
+    let (target, mode) = words(device);
     let with_mode = json!({ "Boot": {
         "BootSourceOverrideEnabled": "Once",
         "BootSourceOverrideTarget": target,
@@ -39,12 +35,33 @@ pub(super) async fn set(
     for path in std::iter::once(path.to_owned()).chain(system.settings()) {
         for body in [&with_mode, &without] {
             match client.change(Verb::Patch, &what, &path, body, permit, deadline).await {
-                Err(DriverError::Refused(why) | DriverError::Unclear(why)) => refusals.push(why),
+                Err(DriverError::Forbidden(why) | DriverError::Refused(why) | DriverError::Unclear(why)) => {
+                    refusals.push(why);
+                }
                 ended => return ended,
             }
         }
     }
     refusals.dedup();
-    let advice = "set the boot order in the firmware and remove `boot_device`";
-    Err(DriverError::Refused(format!("{}; not switched on: {advice}", refusals.join("; "))))
+    Err(DriverError::boot_refused(&refusals.join("; ")))
+}
+
+/// Adds what the system's document says about the override.
+pub(super) fn check(system: &System, device: BootDevice, access: &mut Access) {
+    access.boot = Some((device, if system.settings().is_some() { 4 } else { 2 }));
+    let (target, _) = words(device);
+    if system.lacks_boot_target(target) {
+        let detail = format!("{target} is not among the system's values for BootSourceOverrideTarget");
+        access.findings.push(FenceFinding::warning(FenceFault::BootOverride, &detail));
+    }
+}
+
+/// Target and mode.
+fn words(device: BootDevice) -> (&'static str, &'static str) {
+    match device {
+        BootDevice::Pxe => ("Pxe", "Legacy"),
+        BootDevice::PxeUefi => ("Pxe", "UEFI"),
+        BootDevice::Disk => ("Hdd", "Legacy"),
+        BootDevice::DiskUefi => ("Hdd", "UEFI"),
+    }
 }

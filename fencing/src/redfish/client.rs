@@ -3,7 +3,7 @@
 //! Why it exists: a command whose answer is lost may have been carried out, and one that was refused certainly not; the
 //! fencing algorithm lives on the difference. What it never does: decide, repeat a command, log a password.
 
-use super::connection::Connector;
+use super::connection::{Connector, unreachable};
 use super::model;
 use super::tls::Trust;
 use crate::fence::millis;
@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use std::fmt;
 use tokio::time::Instant;
 use url::{Position, Url};
-use vocabulary::{BootDevice, Permit};
+use vocabulary::{BootDevice, FenceFault, Permit};
 use zeroize::Zeroizing;
 
 /// How to reach and enter one BMC.
@@ -152,7 +152,7 @@ impl Client {
         let what = format!("read {}", self.place(path));
         let begun = Instant::now();
         let request = self.request(&Method::GET, path, String::new())?;
-        let connection = self.connector.connect(deadline).await.map_err(|why| unreachable(&what, &why))?;
+        let connection = self.connector.connect(&what, deadline).await?;
         // Nothing was to be changed, so an answer that did not come leaves no doubt.
         let unanswered = |why| unreachable(&what, &format!("{why}, waited {}", millis(begun.elapsed())));
         let (status, body) = connection.exchange(request, deadline).await.map_err(unanswered)?;
@@ -180,7 +180,7 @@ impl Client {
         };
         let request = self.request(&method, path, body.to_string())?;
         let begun = Instant::now();
-        let connection = self.connector.connect(deadline).await.map_err(|why| unreachable(&what, &why))?;
+        let connection = self.connector.connect(&what, deadline).await?;
         // After the handshake, which may take seconds: nothing is waited for between here and the write (R5).
         permit.check().map_err(DriverError::NotPermitted)?;
         match connection.exchange(request, deadline).await {
@@ -221,14 +221,11 @@ impl Client {
     }
 }
 
-fn unreachable(what: &str, why: &str) -> DriverError {
-    DriverError::Unreachable { what: format!("{what}: {why}"), source: None }
-}
-
 /// An answer by which certainly nothing was changed.
 fn refused(what: &str, status: StatusCode, body: &[u8]) -> DriverError {
     match status {
-        StatusCode::UNAUTHORIZED => DriverError::NotAdmitted(told(what, status, body)),
+        StatusCode::UNAUTHORIZED => DriverError::NotAdmitted(FenceFault::Password, told(what, status, body)),
+        StatusCode::FORBIDDEN => DriverError::Forbidden(told(what, status, body)),
         _ => DriverError::Refused(told(what, status, body)),
     }
 }

@@ -5,6 +5,8 @@
 //! written to such a one is lost (sushy, `connector.py`; DMTF/python-redfish-library, issue 64).
 
 use super::tls::{Tls, Trust};
+use crate::check::tls_cause;
+use crate::power::DriverError;
 use hyper::body::Body as _;
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
@@ -48,8 +50,8 @@ impl Connector {
         Ok(Connector { host: host.trim_matches(['[', ']']).to_owned(), port, tls })
     }
 
-    /// A connection with its handshake done, or why there is none.
-    pub(super) async fn connect(&self, deadline: Instant) -> Result<Connection, String> {
+    /// A connection with its handshake done, for the request that errors call `what`.
+    pub(super) async fn connect(&self, what: &str, deadline: Instant) -> Result<Connection, DriverError> {
         let connecting = async {
             let Some(tls) = &self.tls else { return Ok(Connection(Box::new(self.tcp().await?))) };
             let tried = tls.config();
@@ -60,8 +62,8 @@ impl Connector {
         };
         match timeout_at(deadline.min(Instant::now() + REQUEST_MAX), connecting).await {
             Ok(Ok(connection)) if Instant::now() < deadline => Ok(connection),
-            Ok(Err(error)) => Err(explain(&error)),
-            Ok(Ok(_)) | Err(_) => Err("no connection by the deadline".to_owned()),
+            Ok(Err(error)) => Err(explain(what, &error)),
+            Ok(Ok(_)) | Err(_) => Err(unreachable(what, "no connection by the deadline")),
         }
     }
 
@@ -84,18 +86,25 @@ impl Connector {
     }
 }
 
-fn explain(error: &io::Error) -> String {
-    let advice = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-        Some(
-            rustls::Error::AlertReceived(HandshakeFailure | InsufficientSecurity | ProtocolVersion)
-            | rustls::Error::PeerIncompatible(_),
-        ) => "; enable TLS 1.2 with ECDHE and AES-GCM on the BMC, or use the ipmi driver",
-        Some(rustls::Error::InvalidCertificate(_)) => {
-            "; renew the BMC's certificate, or pin it with `fingerprint` in place of `ca`"
-        }
-        Some(_) | None => "",
+pub(super) fn unreachable(what: &str, why: &str) -> DriverError {
+    DriverError::Unreachable { what: format!("{what}: {why}"), source: None }
+}
+
+fn explain(what: &str, error: &io::Error) -> DriverError {
+    let why = format!("connect: {}", causes(error));
+    let Some((fault, tls)) = tls_cause(error) else { return unreachable(what, &why) };
+    let advice = if let rustls::Error::AlertReceived(
+        HandshakeFailure | InsufficientSecurity | ProtocolVersion,
+    )
+    | rustls::Error::PeerIncompatible(_) = tls
+    {
+        "; a BMC with only RSA key exchange, CBC ciphers or TLS below 1.2 is not supported: enable ECDHE with AES-GCM"
+    } else if let rustls::Error::InvalidCertificate(_) = tls {
+        "; renew the BMC's certificate, or pin it with `fingerprint` in place of `ca`"
+    } else {
+        ""
     };
-    format!("connect: {}{advice}", causes(error))
+    DriverError::Handshake(fault, format!("{what}: {why}{advice}"))
 }
 
 impl Connection {

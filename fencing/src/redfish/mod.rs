@@ -89,7 +89,7 @@ impl Redfish {
             found = self.step(found, deadline).await.inspect_err(|error| {
                 self.0.backoff.record(Some(error));
                 // New firmware may have put it elsewhere. A time-out says nothing about that.
-                if let DriverError::Refused(_) | DriverError::Unclear(_) = error {
+                if let DriverError::Forbidden(_) | DriverError::Refused(_) | DriverError::Unclear(_) = error {
                     *lock(&self.0.found) = Found::Nothing;
                 }
             })?;

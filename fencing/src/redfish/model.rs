@@ -113,6 +113,9 @@ pub struct System {
     actions: Actions,
     #[serde(rename = "@Redfish.Settings", default, deserialize_with = "nullable")]
     settings: SettingsLink,
+    /// Untyped, because a fence must not fail over its form.
+    #[serde(rename = "Boot", default)]
+    boot: serde_json::Value,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -194,6 +197,12 @@ impl System {
                 Err(format!("it does not allow {}, only: {}", words.join(" or "), cut(&allowed.join(", "))))
             }
         }
+    }
+
+    /// True if it lists the targets of a boot override, and this is none of them.
+    pub fn lacks_boot_target(&self, target: &str) -> bool {
+        let listed = self.boot.get("BootSourceOverrideTarget@Redfish.AllowableValues");
+        listed.and_then(|it| it.as_array()).is_some_and(|all| all.iter().all(|it| it != target))
     }
 
     /// The path of its settings resource, which takes changes for the next start, if it has one.

@@ -121,7 +121,7 @@ async fn a_dead_bmc_is_unreachable() {
 
 fn not_admitted(result: Result<fencing::Look, DriverError>) -> String {
     match result {
-        Err(DriverError::NotAdmitted(why)) => why,
+        Err(DriverError::NotAdmitted(_, why)) => why,
         other => panic!("{other:?}"),
     }
 }

@@ -414,6 +414,9 @@ impl State {
                 self.boots.push((self.controls.len(), request.data.clone()));
                 self.boot_completion.and_then(|completion| answer(completion, &[]))
             }
+            (0x00, 0x09) => {
+                self.boot_completion.and_then(|completion| answer(completion, &[1, 5, 0, 0, 0, 0, 0]))
+            }
             (0x06, 0x01) => {
                 self.device_ids += 1;
                 let [low, middle, high] = self.firmware.manufacturer();
@@ -449,6 +452,7 @@ impl State {
             self.commanded_at = Some(Instant::now());
             self.statuses_since = 0;
         }
+        self.off &= data[0] != 1;
         let mute = matches!(self.mood, Mood::ObeysMute | Mood::FallsSilent) || data[0] == 3;
         (!mute).then_some((Duration::ZERO, 0, vec![]))
     }

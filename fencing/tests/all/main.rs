@@ -17,6 +17,7 @@ mod codec;
 mod commands;
 mod contract;
 mod diagnosis;
+mod failover;
 mod ipmi;
 mod ipmi_bmc;
 mod ipmi_firmware;

@@ -34,7 +34,7 @@ async fn a_wrong_password_is_told_as_such_and_shown_nowhere() {
     let wrong = Settings::new(&format!("http://{at}"), USER, b"wrong-secret", None, None).unwrap();
     let driver = Redfish::new(wrong).unwrap();
     let refused = driver.look(within(PATIENCE)).await.unwrap_err();
-    assert!(matches!(refused, DriverError::NotAdmitted(_)), "{refused}");
+    assert!(matches!(refused, DriverError::NotAdmitted(..)), "{refused}");
     assert!(refused.to_string().ends_with("401 Unauthorized: who are you?"), "{refused}");
     assert!(!format!("{refused} {refused:?} {driver:?}").contains("wrong-secret"));
 }

@@ -85,6 +85,7 @@ pub(crate) struct Bmc {
     looks: u32,
     pub(crate) commands: Vec<Act>,
     pub(crate) boots: Vec<Value>,
+    pub(crate) boot_targets: &'static [&'static str],
 }
 
 pub(crate) type Shared = Arc<Mutex<Bmc>>;
@@ -102,6 +103,7 @@ impl Bmc {
             looks: 0,
             commands: vec![],
             boots: vec![],
+            boot_targets: &["Pxe", "Hdd"],
         }))
     }
 
@@ -184,13 +186,14 @@ async fn system(State(bmc): State<Shared>, headers: HeaderMap) -> Response {
     };
     let mut system = json!({
         "PowerState": power, "UUID": uuid, "Oem": { "x": [1, 2] }, "Status": { "Health": "Critical" },
+        "Boot": { "BootSourceOverrideTarget@Redfish.AllowableValues": bmc.boot_targets },
         "Actions": { "#ComputerSystem.Reset": { "target": format!("{SYSTEM}/Actions/ComputerSystem.Reset") } },
     });
     if let Some(path) = bmc.firmware.settings() {
         system["@Redfish.Settings"] = json!({ "SettingsObject": { "@odata.id": path } });
     }
     if bmc.firmware == Firmware::Nulls {
-        for property in ["BootProgress", "SerialNumber"] {
+        for property in ["Boot", "BootProgress", "SerialNumber"] {
             system[property] = Value::Null;
         }
         system["Status"]["Health"] = Value::Null;
@@ -221,7 +224,8 @@ async fn set(State(bmc): State<Shared>, uri: Uri, headers: HeaderMap, body: Byte
     assert!(lets_in(&headers) && headers.get("if-match").is_some_and(|value| value == "*"));
     let (mut bmc, body) = (bmc.lock().unwrap(), serde_json::from_slice::<Value>(&body).unwrap());
     let has_mode = body["Boot"]["BootSourceOverrideMode"].is_string();
-    if bmc.mood == Mood::Refuses || !bmc.firmware.takes_boot(uri.path(), has_mode) {
+    let is_listed = bmc.boot_targets.iter().any(|target| body["Boot"]["BootSourceOverrideTarget"] == *target);
+    if bmc.mood == Mood::Refuses || !is_listed || !bmc.firmware.takes_boot(uri.path(), has_mode) {
         return error(StatusCode::BAD_REQUEST, "read-only property");
     }
     bmc.boots.push(body);

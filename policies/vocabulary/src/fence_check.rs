@@ -1,6 +1,6 @@
 //! The result of trying a fence device up to the last harmless step, and how to fix each fault.
 
-use crate::Power;
+use crate::{BootDevice, Millis, Power};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -19,6 +19,12 @@ pub struct DeviceCheck {
     /// The address and port that its name resolved to, if they identify one machine.
     pub peer: Option<String>,
     pub permission: Permission,
+    /// The deadline that a fence needs at the device's present speed, in whole seconds; 0 if it was not read.
+    pub fence_needs: Millis,
+    /// The same for a power-on.
+    pub start_needs: Millis,
+    /// The override that a power-on would set. Only a power-on shows that the device accepts it.
+    pub boot_device: Option<BootDevice>,
     pub findings: Vec<FenceFinding>,
 }
 
@@ -68,6 +74,8 @@ pub enum FenceFault {
     Settings,
     Unreachable,
     Certificate,
+    /// No TLS version or cipher in common.
+    Tls,
     Password,
     SessionsFull,
     /// The login was refused for any other reason.
@@ -79,6 +87,8 @@ pub enum FenceFault {
     SharedGuid,
     /// The "off" of a fence agent would not count.
     Wiring,
+    Slow,
+    BootOverride,
 }
 
 impl FenceFault {
@@ -87,11 +97,16 @@ impl FenceFault {
         match self {
             Self::Settings => "correct the named key in the node's document and run `hactl apply`",
             Self::Unreachable => {
-                "check the address, the route and firewall from the leader, and that the device has power"
+                "check the address, the route and firewall from the leader, and that the device has power; reset it if it answers only after seconds"
             }
             Self::Certificate => {
                 "if the certificate was renewed, verify it on the BMC and apply its `fingerprint` or `ca`"
             }
+            Self::Tls => "enable TLS 1.2 with ECDHE and AES-GCM, update the firmware, or use the ipmi driver",
+            Self::Slow => {
+                "raise the named deadline with `hactl policy set`, or reset the device if it used to be faster"
+            }
+            Self::BootOverride => "set the boot order in the firmware and remove `boot_device`",
             Self::Password => {
                 "apply the current user and password, or restore them on the device and unlock the account"
             }
@@ -104,7 +119,7 @@ impl FenceFault {
             }
             Self::Permission => "give the user the Operator role or higher, and allow forced power-off",
             Self::Identity => {
-                "look for swapped BMC addresses; if the mainboard was replaced, apply the new `identity.guid`"
+                "look for swapped BMC addresses; if the mainboard was replaced, apply the new `identity.guid`; remove it if the BMC reports none"
             }
             Self::Wiring => "every outlet must read on while the node runs; see docs/drivers/agent.md",
             Self::SharedAddress => "correct the address of one node, or delete the duplicate node",
@@ -120,7 +135,10 @@ impl fmt::Display for FenceFault {
         f.write_str(match self {
             Self::Settings => "unusable device settings",
             Self::Unreachable => "device unreachable",
-            Self::Certificate => "certificate or TLS settings not accepted",
+            Self::Certificate => "certificate not accepted",
+            Self::Tls => "no usable TLS version or cipher",
+            Self::Slow => "device too slow for the policy",
+            Self::BootOverride => "boot override not supported",
             Self::Password => "wrong password or user",
             Self::SessionsFull => "BMC session table full",
             Self::Login => "login refused",

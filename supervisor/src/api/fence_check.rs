@@ -27,7 +27,8 @@ pub struct NodeCheck {
     pub fenceable: bool,
     /// The GUID in the node's document.
     pub guid: Option<String>,
-    /// For each fencing level: `device`, `power`, `guid`, `peer`, `permission`, and `findings` (`fault`, `detail`, `blocks`).
+    /// For each fencing level: `device`, `power`, `guid`, `peer`, `permission`, `fence_needs`, `start_needs`, `boot_device`, and
+    /// `findings` (`fault`, `detail`, `blocks`).
     #[schema(value_type = Vec<Object>)]
     pub levels: Vec<DeviceCheck>,
 }

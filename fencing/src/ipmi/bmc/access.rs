@@ -28,6 +28,8 @@ impl Shared {
     /// Logs in as the next leader would have to: an open session hides a changed password and a full session table. That
     /// session is kept, for it may be the only way left to fence.
     pub(super) async fn access(&self, deadline: Instant) -> Access {
+        let session = timeout_at(deadline, self.session.lock()).await.ok();
+        let request_time = session.and_then(|session| session.as_ref().map(Live::answer_time));
         let mut peer = None;
         let trial = async {
             let to = self.resolve(0).await?;
@@ -37,13 +39,19 @@ impl Shared {
         };
         let finding = match timeout_at(deadline.min(Instant::now() + TRIAL_MAX), trial).await {
             Ok(Err(Failed::For(error))) => {
-                let FenceFinding { fault, detail, .. } = finding(&error.into());
+                let FenceFinding { fault, detail, .. } = finding(error);
                 Some(FenceFinding::warning(fault, &format!("only the open session still works: {detail}")))
             }
             // The BMC has just answered a look; one lost datagram is no finding.
             Ok(Ok(_) | Err(Failed::Silent | Failed::Restart)) | Err(_) => None,
         };
         // Each session is raised to Operator, which Chassis Control needs (IPMI 2.0 appendix G).
-        Access { peer, permission: Permission::Granted, finding }
+        Access {
+            peer,
+            permission: Permission::Granted,
+            request_time,
+            boot: None,
+            findings: Vec::from_iter(finding),
+        }
     }
 }

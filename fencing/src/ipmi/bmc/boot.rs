@@ -1,11 +1,12 @@
 //! Sets the boot device for the next start, with the selector that the BMC's vendor expects.
 
-use super::super::commands::{self, SetBootDevice};
-use super::Bmc;
+use super::super::commands::{self, GetBootDevice, SetBootDevice};
+use super::{Bmc, PATIENCE};
+use crate::check::Access;
 use crate::power::DriverError;
 use ipmi_rs_core::app::GetDeviceId;
 use tokio::time::Instant;
-use vocabulary::{BootDevice, Permit};
+use vocabulary::{BootDevice, FenceFault, FenceFinding, Permit};
 
 /// The manufacturer ids of Supermicro boards (ipmitool, `IPMI_OEM_SUPERMICRO` and `IPMI_OEM_SUPERMICRO_47488`).
 const SUPERMICRO: [u32; 2] = [10876, 47488];
@@ -21,7 +22,28 @@ impl Bmc {
         if device == BootDevice::DiskUefi && self.is_supermicro(deadline).await? {
             command.device = commands::BootDevice::SupermicroUefiDisk;
         }
-        self.tell(command, permit, deadline).await
+        match self.tell(command, permit, deadline).await {
+            Err(DriverError::Refused(why) | DriverError::Unclear(why)) => {
+                Err(DriverError::boot_refused(&why))
+            }
+            ended => ended,
+        }
+    }
+
+    /// Reads the boot flags. A BMC that refuses that is unlikely to set them.
+    pub(super) async fn check_boot(&self, access: &mut Access, deadline: Instant) {
+        let Some(device) = self.0.settings.boot_device else { return };
+        access.boot = Some((device, 1 + u32::from(device == BootDevice::DiskUefi)));
+        // Less than the session may be silent: a BMC that ignores the command must not cost us the session, or hold up a fence.
+        let wait = PATIENCE / 2 + access.request_time.unwrap_or_default() * 3 / 2;
+        match self.ask(GetBootDevice, deadline.min(Instant::now() + wait)).await {
+            Ok(_) => {}
+            Err(DriverError::Refused(why)) => {
+                let detail = format!("read the boot options: {why}");
+                access.findings.push(FenceFinding::warning(FenceFault::BootOverride, &detail));
+            }
+            Err(error) => tracing::debug!(%error, "read the boot options; the override stays unverified"),
+        }
     }
 
     /// By the manufacturer id of Get Device ID (IPMI 2.0 table 20-2).

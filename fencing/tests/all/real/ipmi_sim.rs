@@ -417,7 +417,7 @@ async fn a_bmc_that_dies_and_comes_back_is_found_again() {
 
 async fn refusal(settings: Settings) -> String {
     match Bmc::new(settings, &Port::new()).look(within(10)).await {
-        Err(DriverError::NotAdmitted(why)) => why,
+        Err(DriverError::NotAdmitted(_, why)) => why,
         other => panic!("{other:?}"),
     }
 }
@@ -460,7 +460,7 @@ async fn taken_sessions_are_named_and_ours_are_given_back() {
         assert!(open.len() < 80, "the simulator has no limit");
     };
     assert!(open.len() >= 50, "only {} sessions: {error}", open.len());
-    assert!(matches!(&error, DriverError::NotAdmitted(why) if why.contains("sessions")), "{error}");
+    assert!(matches!(&error, DriverError::NotAdmitted(_, why) if why.contains("sessions")), "{error}");
     drop(open);
     assert!(Bmc::new(sim.settings(PASSWORD), &port).ask(GetDeviceId, within(10)).await.is_ok());
 }

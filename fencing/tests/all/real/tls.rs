@@ -18,7 +18,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
-use vocabulary::{LogIndex, Permit, Power, Refusal};
+use vocabulary::{FenceFault, LogIndex, Permit, Power, Refusal};
 
 const EC: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 
@@ -131,7 +131,8 @@ async fn a_pinned_certificate_may_be_of_version_1_and_have_a_short_key() {
 #[tokio::test]
 async fn a_bmc_with_rsa_key_exchange_only_is_refused_with_advice() {
     let refused = Pair::new("rsa:1024").look_through_openssl("TLSv1_2", "kRSA").await.unwrap_err();
-    assert!(refused.to_string().contains("enable TLS 1.2 with ECDHE"), "{refused}");
+    let DriverError::Handshake(FenceFault::Tls, why) = refused else { panic!("{refused:?}") };
+    assert!(why.contains("only RSA key exchange"), "{why}");
 }
 
 #[tokio::test]

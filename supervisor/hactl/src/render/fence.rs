@@ -50,7 +50,17 @@ fn steps(level: &DeviceCheck, has_guid: bool) -> Vec<(&'static str, String)> {
         Permission::Denied => "denied",
         Permission::Unverified => "not verified: only switching would show it",
     };
-    vec![("Power", power.to_owned()), ("Identity", identity), ("Permission", permission.to_owned())]
+    let speed = format!("allow {} for a fence, {} for a power-on", level.fence_needs, level.start_needs);
+    let mut steps = vec![
+        ("Power", power.to_owned()),
+        ("Identity", identity),
+        ("Permission", permission.to_owned()),
+        ("Speed", speed),
+    ];
+    let untried =
+        |device| format!("{device}, not verified: `hactl spare drill` shows whether the BMC accepts it");
+    steps.extend(level.boot_device.map(|device| ("Boot device", untried(device))));
+    steps
 }
 
 pub(super) fn readiness(fence: &FenceReadiness, screen: &Screen) -> String {
