@@ -24,14 +24,17 @@ pub(crate) enum Witness {
 }
 
 impl Witness {
-    pub(crate) fn of(is_spare: bool, verdict: &Verdict, is_silent: bool) -> Self {
-        match (is_spare, is_silent) {
+    /// `None` for a node that nobody ever heard: it shows neither that the member hears nor that it is deaf.
+    /// `is_silent(true)` includes never having heard it.
+    pub(crate) fn of(is_spare: bool, verdict: &Verdict, is_silent: impl Fn(bool) -> bool) -> Option<Self> {
+        Some(match (is_spare, is_silent(true)) {
+            (_, true) if *verdict == Verdict::Unknown && !is_silent(false) => return None,
             (_, true) if matches!(verdict, Verdict::Failed(_)) => Witness::Failed,
             (false, false) => Witness::ActiveHeard,
             (false, true) => Witness::ActiveSilent,
             (true, false) => Witness::SpareHeard,
             (true, true) => Witness::SpareSilent,
-        }
+        })
     }
 }
 

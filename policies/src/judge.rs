@@ -129,6 +129,10 @@ pub(crate) fn judge(record: &NodeRecord, rules: &Detection, memory: &Memory, now
         if meaning == Meaning::Dead && *at < counts_from {
             meaning = Meaning::Unclear;
         }
+        // A server described before its agent runs answers probes. Held to be gray, it would be fenced while healthy.
+        if !known && matches!(sight, Sight::Silent { never: true, .. }) {
+            meaning = Meaning::Unclear;
+        }
         match meaning {
             Meaning::Dead => {
                 dead += 1;

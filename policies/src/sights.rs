@@ -2,7 +2,6 @@
 //! Never compares members and never decides.
 
 use crate::doubt::{Tally, Witness};
-use crate::plan::Verdict;
 use crate::state::{NodeRecord, NodeState};
 use crate::watch::Change;
 use std::collections::BTreeMap;
@@ -178,9 +177,11 @@ impl Sights {
     pub(crate) fn tally<'a>(&self, expected: impl Iterator<Item = &'a NodeRecord>) -> Tally {
         let mut tally = Tally::default();
         for record in expected {
-            let known = record.verdict != Verdict::Unknown;
-            let is_silent = self.nodes.get(&record.node.name).is_some_and(|local| local.is_silent(known));
-            *tally.of(Witness::of(record.state == NodeState::Spare, &record.verdict, is_silent)) += 1;
+            let local = self.nodes.get(&record.node.name);
+            let is_silent = |known| local.is_some_and(|local| local.is_silent(known));
+            if let Some(witness) = Witness::of(record.state == NodeState::Spare, &record.verdict, is_silent) {
+                *tally.of(witness) += 1;
+            }
         }
         tally
     }

@@ -2,7 +2,6 @@
 
 use crate::doubt::{MassSilence, Tally, Witness};
 use crate::memory::Memory;
-use crate::plan::Verdict;
 use crate::sights::Local;
 use crate::state::NodeRecord;
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,10 +128,6 @@ impl Patient {
             fence: None,
             braked: None,
         }
-    }
-
-    pub(super) fn is_known(&self) -> bool {
-        self.record.verdict != Verdict::Unknown
     }
 }
 

@@ -434,9 +434,9 @@ impl<'a> World<'a> {
     fn recount_eye(&mut self, node: u32, member: u8) {
         let is_spare = self.standing(node).is_some_and(|standing| standing.duty == Duty::Spare);
         let Some(patient) = self.patients.get_mut(node as usize) else { return };
-        let (known, expected) = (patient.is_known(), patient.expected);
         let Some(eye) = patient.eyes.get_mut(usize::from(member)) else { return };
-        let witness = expected.then(|| Witness::of(is_spare, &patient.record.verdict, eye.is_silent(known)));
+        let witness = Witness::of(is_spare, &patient.record.verdict, |known| eye.is_silent(known));
+        let witness = witness.filter(|_| patient.expected);
         let before = std::mem::replace(&mut eye.witness, witness);
         if before == witness {
             return;
