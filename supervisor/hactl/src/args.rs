@@ -1,11 +1,13 @@
 //! The verbs of `hactl`, their arguments and their help.
 
 mod instance;
+mod inventory;
 mod node;
 mod openstack;
 mod tenant;
 
 pub(crate) use instance::InstanceVerb;
+pub(crate) use inventory::{Export, Import, NodeSet, Writing};
 pub(crate) use node::{NodeDelete, NodeRelease, OnOff, PowerVerb};
 pub(crate) use openstack::OpenstackVerb;
 pub(crate) use tenant::AsTenant;
@@ -123,17 +125,21 @@ pub(crate) enum Verb {
     /// The whole terminal: status, nodes, failovers, trouble and history as they change. `q` quits.
     #[command(after_help = "Example:\n  hactl watch\n  hactl watch --cluster lab")]
     Watch,
-    /// Describe providers, nodes, instances and policies: the whole file or nothing.
+    /// Describe providers, nodes, instances and policies: the whole file or nothing. Keys that an object leaves out are removed.
     #[command(
-        after_help = "Example:\n  hactl apply -f inventory.toml\n  generate-inventory | hactl apply -f -"
+        after_help = "Example:\n  hactl apply -f inventory.toml\n  hactl apply -f inventory.yaml --dry-run\n  generate-inventory | hactl apply -f -"
     )]
     Apply {
-        /// TOML file with [[provider]], [[node]], [[instance]], [[policy]] tables; `-` is standard input.
+        /// TOML, YAML or JSON with the lists `provider`, `node`, `instance`, `policy`; `-` is standard input.
         #[arg(short, long, value_name = "FILE")]
         file: PathBuf,
         #[command(flatten)]
-        force: Force,
+        writing: Writing,
     },
+    /// Print the inventory as documents that `apply` takes back: TOML, or YAML or JSON with -o.
+    Export(Export),
+    /// Add or update nodes from a spreadsheet (CSV) or an Ansible inventory.
+    Import(Import),
     /// Physical servers.
     #[command(subcommand)]
     Node(NodeVerb),
@@ -273,6 +279,8 @@ pub(crate) enum NodeVerb {
         #[command(flatten)]
         watch: Watch,
     },
+    /// Change or remove single keys of a node, and keep the others.
+    Set(NodeSet),
     /// Try its fence devices without switching anything, and say how to fix each finding. Exits with 1 if there is one.
     #[command(after_help = "Example:\n  hactl node check node-3")]
     Check {

@@ -144,7 +144,7 @@ fn does_it_anyway(problem: &Problem) -> Result<bool, Failure> {
     Ok(["y", "yes"].contains(&answer.to_ascii_lowercase().as_str()))
 }
 
-fn ask(question: &str) -> Result<String, Failure> {
+pub(crate) fn ask(question: &str) -> Result<String, Failure> {
     write!(std::io::stderr(), "{question}").map_err(|error| Failure::local("ask", &error))?;
     let mut line = String::new();
     let read = std::io::stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut line);

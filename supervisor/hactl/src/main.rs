@@ -13,6 +13,7 @@ mod context;
 mod contexts;
 mod drill;
 mod feed;
+mod inventory;
 mod live;
 mod node_check;
 mod openstack;

@@ -11,7 +11,7 @@ use crate::feed::Feed;
 use crate::output::{Printer, Reader};
 use crate::render::{self, Screen};
 use ::openstack::CallError;
-use policies::{Coverage, Documents, LogIndex, Loss, MemberId, NodeState};
+use policies::{Coverage, LogIndex, Loss, MemberId, NodeState};
 use reqwest::Method;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,11 +21,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use supervisor::api::answers::{
-    Committed, Described, Events, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, Members,
-    NodeDetail, NodeLine, NodePower, Status,
+    Committed, Events, FailoverDetail, FailoverLine, InstanceDetail, InstanceLine, Members, NodeDetail,
+    NodeLine, NodePower, Status,
 };
 use supervisor::api::explain::Explanation;
-use supervisor::api::{Applying, Code, Draining, Limited, NewMember, Powering, Reason, Switch, Transfer};
+use supervisor::api::{Code, Draining, Limited, NewMember, Powering, Reason, Switch, Transfer};
 use supervisor::client::{Client, ClientError};
 use supervisor::{clock, document, files};
 
@@ -165,7 +165,9 @@ impl Session {
         match verb {
             Verb::Status(watch) => self.status(watch).await,
             Verb::Watch => self.watch_all().await,
-            Verb::Apply { file, force } => self.apply(&file, force.force).await,
+            Verb::Apply { file, writing } => self.apply(&file, writing).await,
+            Verb::Export(export) => self.export(export).await,
+            Verb::Import(import) => self.import(import).await,
             Verb::Node(verb) => self.node(verb).await,
             Verb::Instance(verb) => self.instance(verb).await,
             Verb::Spare(verb) => self.spare(verb).await,
@@ -226,15 +228,6 @@ impl Session {
         Ok(code)
     }
 
-    async fn apply(&self, file: &Path, force: bool) -> Done {
-        let (name, text) = read_input(file)?;
-        let documents: Documents =
-            document::read(&name, &text).map_err(|error| Failure::Usage(error.to_string()))?;
-        let described: Described =
-            self.order_gated(Method::POST, "/v1/apply", &Applying { documents }, force).await?;
-        self.print(&described, |described| render::described(described, &self.printer.screen()))
-    }
-
     async fn node(&self, verb: NodeVerb) -> Done {
         let path = |name: &str, verb: &str| format!("/v1/nodes/{}/{verb}", segment(name));
         match verb {
@@ -279,6 +272,7 @@ impl Session {
                     | NodeState::Cleaning { .. } => Ok(ExitCode::SUCCESS),
                 }
             }
+            NodeVerb::Set(set) => self.set_node(set).await,
             NodeVerb::Check { name } => self.check_node(&name).await,
             NodeVerb::Delete(delete) => self.delete_node(delete).await,
             NodeVerb::Release(release) => self.release(release).await,

@@ -19,9 +19,10 @@ enum Prints {
 use Prints::{Answer, Own, Text};
 
 const COMMITTED: Prints = Answer("post", "/v1/arm");
+const DESCRIBED: Prints = Own("`Described`; with `--dry-run`, `DryRun`");
 
 const VERBS: &[(&str, Prints)] = &[
-    ("apply", Answer("post", "/v1/apply")),
+    ("apply", DESCRIBED),
     ("arm", COMMITTED),
     ("completion", Text("a script for the shell")),
     ("confirm-off", Answer("post", "/v1/nodes/{name}/confirm-off")),
@@ -46,11 +47,13 @@ const VERBS: &[(&str, Prints)] = &[
     ("disarm", Answer("post", "/v1/disarm")),
     ("events", Answer("get", "/v1/events")),
     ("explain", Answer("get", "/v1/explain/{target}")),
+    ("export", Own("documents for `hactl apply`")),
     ("failover approve", Answer("post", "/v1/instances/{name}/approve")),
     ("failover cancel", Answer("post", "/v1/failovers/{id}/cancel")),
     ("failover list", Answer("get", "/v1/failovers")),
     ("failover show", Answer("get", "/v1/failovers/{id}")),
     ("fence", Answer("post", "/v1/nodes/{name}/fence")),
+    ("import", DESCRIBED),
     ("instance backup", Answer("post", "/v1/instances/{name}/backup")),
     ("instance delete", Answer("delete", "/v1/instances/{name}")),
     ("instance evacuate", Answer("post", "/v1/instances/{name}/evacuate")),
@@ -73,6 +76,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("node power on", Answer("post", "/v1/nodes/{name}/power")),
     ("node power status", Answer("get", "/v1/nodes/{name}/power")),
     ("node release", Answer("post", "/v1/nodes/{name}/release")),
+    ("node set", DESCRIBED),
     ("node show", Answer("get", "/v1/nodes/{name}")),
     ("node uncordon", Answer("post", "/v1/nodes/{name}/cordon")),
     ("openstack drift", Answer("get", "/v1/providers/{name}/inventory")),

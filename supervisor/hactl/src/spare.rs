@@ -54,7 +54,7 @@ impl Session {
             Err(error) => return Err(error.into()),
             Ok(known) => {
                 return Err(Failure::Ended(format!(
-                    "{} is there already ({}); `hactl apply` changes it",
+                    "{} is there already ({}); `hactl node set` changes it",
                     add.name, known.record.state
                 )));
             }

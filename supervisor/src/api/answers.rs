@@ -39,6 +39,9 @@ pub struct ObjectChange {
     pub object: String,
     /// What was done.
     pub change: Change,
+    /// The keys that differ. Those of a new object are listed only in a dry run.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<super::KeyChange>,
 }
 
 /// What `apply` did.

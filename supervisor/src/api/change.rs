@@ -3,16 +3,13 @@
 //! Why it exists: everything that an operator orders must be in the log with who ordered it and why. What it never
 //! does: change anything itself, or leave half of a request done.
 
-use super::answers::{Committed, Described};
-use super::compare::{compare, duplicate};
+use super::answers::Committed;
 use super::gate::{Force, propose_gated};
 use super::read::parse;
 use super::{ApiState, Code, Problem, tenant};
-use crate::agents::Agents;
 use crate::auth::{Caller, Reach};
 use crate::clock;
 use crate::document;
-use crate::seal::Seal;
 use axum::body::Bytes;
 use axum::extract::{FromRequest, Path, Query, Request, State};
 use axum::http::StatusCode;
@@ -352,64 +349,6 @@ pub(super) async fn disarm(
 ) -> Result<Json<Committed>, Problem> {
     let (reason, until) = (checked(&reason)?, until.map(in_the_future).transpose()?);
     propose(&state, &caller, Command::Disarm { reason, until }).await
-}
-
-/// Describes providers, nodes, instances and policies: all of it or nothing.
-#[utoipa::path(post, path = "/v1/apply", params(Force), request_body = Applying, responses((status = 200, body = Described), (status = 400, body = Problem), (status = 409, body = Problem)))]
-pub(super) async fn apply(
-    State(state): State<ApiState>,
-    Extension(caller): Extension<Caller>,
-    Query(force): Query<Force>,
-    Body(Applying { mut documents }): Body<Applying>,
-) -> Result<Json<Described>, Problem> {
-    // What is compared must be the newest state, or "unchanged" may be wrong.
-    state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
-    let objects = state.store.read(|committed| prepare(committed, &state.seal, &mut documents))?;
-    if documents == Documents::default() {
-        return Ok(Json(Described { objects, index: None }));
-    }
-    let fits = Agents::new(state.seal.clone()).validate(&documents).await;
-    fits.map_err(|why| Problem::bad_request(why, "nothing was changed"))?;
-    let command = Command::Describe(Box::new(documents));
-    let Json(committed) = propose_gated(&state, &caller, command, force).await?;
-    Ok(Json(Described { objects, index: Some(committed.index) }))
-}
-
-/// Seals the secrets, keeps what did not change out of the log, and says what will be done with each object.
-fn prepare(
-    state: &ClusterState,
-    seal: &Seal,
-    documents: &mut Documents,
-) -> Result<Vec<super::answers::ObjectChange>, Problem> {
-    let bad = |why: String| Problem::bad_request(why, "nothing was changed");
-    if let Some(twice) = duplicate(documents) {
-        return Err(bad(format!("{twice} is described twice")));
-    }
-    for node in &mut documents.nodes {
-        let old = state.nodes.get(&node.name).map(|record| &*record.node);
-        seal.seal_node(node, old).map_err(|error| bad(error.to_string()))?;
-        super::fence_check::credentials_fit(seal, node, old).map_err(bad)?;
-    }
-    for provider in &mut documents.providers {
-        let old = state.providers.get(&provider.name);
-        seal.seal_provider(provider, old).map_err(|error| bad(error.to_string()))?;
-    }
-    for instance in &documents.instances {
-        let Some(record) = state.instances.get(&instance.name) else { continue };
-        if instance.node != record.node && instance.node != record.instance.node {
-            return Err(Problem::bad_request(
-                format!(
-                    "instance/{}: `node` says {}, but it is on {}",
-                    instance.name, instance.node, record.node
-                ),
-                format!(
-                    "`node` is only where it is at first; `hactl instance evacuate {}` moves it",
-                    instance.name
-                ),
-            ));
-        }
-    }
-    Ok(compare(state, documents))
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ pub fn compare(state: &ClusterState, documents: &mut policies::Documents) -> Vec
             Some(false) => Change::Configured,
             Some(true) => Change::Unchanged,
         };
-        objects.push(ObjectChange { object, change });
+        objects.push(ObjectChange { object, change, keys: vec![] });
         change != Change::Unchanged
     };
     documents.providers.retain(|new| {
@@ -46,13 +46,17 @@ fn same_instance(old: &InstanceRecord, new: &Instance) -> bool {
 
 /// A node that is described twice in one document would silently take the last description.
 pub fn duplicate(documents: &policies::Documents) -> Option<String> {
-    let names = documents
+    let mut seen = std::collections::BTreeSet::new();
+    names(documents).find(|name| !seen.insert(name.clone()))
+}
+
+/// Each object as `kind/name`.
+pub(super) fn names(documents: &policies::Documents) -> impl Iterator<Item = String> {
+    documents
         .nodes
         .iter()
         .map(|Node { name, .. }| format!("node/{name}"))
         .chain(documents.instances.iter().map(|instance| format!("instance/{}", instance.name)))
         .chain(documents.providers.iter().map(|provider| format!("provider/{}", provider.name)))
-        .chain(documents.policies.iter().map(|policy| format!("policy/{}", policy.name)));
-    let mut seen = std::collections::BTreeSet::new();
-    names.into_iter().find(|name| !seen.insert(name.clone()))
+        .chain(documents.policies.iter().map(|policy| format!("policy/{}", policy.name)))
 }

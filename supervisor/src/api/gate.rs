@@ -32,15 +32,25 @@ pub(super) async fn propose_gated(
     state: &ApiState,
     caller: &Caller,
     command: Command,
-    Force { force }: Force,
+    force: Force,
 ) -> Result<Json<Committed>, Problem> {
+    propose(state, caller, gated(state, caller, command, force).await?).await
+}
+
+/// The command as it would be proposed.
+pub(super) async fn gated(
+    state: &ApiState,
+    caller: &Caller,
+    command: Command,
+    Force { force }: Force,
+) -> Result<Command, Problem> {
     let gaps = gaps(state, caller, &command).await?;
     let command = match (gaps.is_empty(), force) {
         (true, _) => command,
         (false, true) => Command::Forced { order: Box::new(command), gaps: told(&gaps, GAPS_KEPT_MAX) },
         (false, false) => return Err(Problem::breaks_coverage(gaps.len(), &told(&gaps, GAPS_NAMED_MAX))),
     };
-    propose(state, caller, command).await
+    Ok(command)
 }
 
 async fn gaps(state: &ApiState, caller: &Caller, command: &Command) -> Result<Vec<Gap>, Problem> {

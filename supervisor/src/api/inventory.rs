@@ -5,14 +5,13 @@
 
 use super::read::parse;
 use super::{ApiState, Code, Problem};
-use crate::clock;
 use crate::runtime::Question;
 use crate::seal::hide_node;
 use axum::Json;
 use axum::extract::{Path, Query, State};
 use policies::{
-    ClusterState, Command, Difference, Differences, Documents, Drift, Field, LogIndex, Proposal, Provider,
-    ProviderId, ProviderKind, Remark, first_of,
+    ClusterState, Command, Difference, Differences, Documents, Drift, Field, Provider, ProviderId,
+    ProviderKind, Remark, first_of,
 };
 use provisioning::inventory::{Census, SpareRule, survey};
 use serde::{Deserialize, Serialize};
@@ -168,9 +167,7 @@ fn answer(provider: &Provider, rule: &SpareRule, census: &Census, state: &Cluste
 /// Tries the additions on a copy of the state: two nodes with one initiator, say, are only seen together.
 fn refusal(state: &ClusterState, additions: &Documents) -> Option<String> {
     let command = Command::Describe(Box::new(additions.clone()));
-    let proposal = Proposal { at: clock::wall(), by: "import".to_owned(), command };
-    let tried = state.clone().apply(LogIndex(state.applied.0 + 1), &proposal);
-    tried.err().map(|why| why.to_string())
+    super::documents::rejection(state.clone(), command).map(|why| why.to_string())
 }
 
 /// Objects that a remark names before it counts the rest.

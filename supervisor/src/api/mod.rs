@@ -9,6 +9,8 @@ mod boot;
 mod change;
 pub mod compare;
 mod console;
+mod diff;
+mod documents;
 mod events;
 pub mod explain;
 pub mod facts;
@@ -31,6 +33,8 @@ pub use boot::boot_router;
 pub(crate) use change::read_json;
 pub use change::{Applying, Draining, Limited, Reason, Switch};
 pub use console::{HOW as CONSOLE_HOW, Typing};
+pub use diff::KeyChange;
+pub use documents::{Amending, DryRun};
 pub use fence_check::NodeCheck;
 pub use inventory::{DifferenceLine, FieldLine, How, ProviderInventory, RemarkLine};
 pub use members::{NewMember, Transfer};
@@ -85,6 +89,7 @@ pub fn router(state: ApiState) -> Router {
     answered_here()
         .merge(answered_by_leader().route_layer(by_leader))
         .fallback(unknown_route)
+        .layer(Extension(documents::WriteLock::default()))
         .layer(DefaultBodyLimit::max(body_bytes_max))
         .layer(middleware::from_fn_with_state(state.clone(), limit_time))
         .layer(middleware::from_fn_with_state(state.clone(), authenticate))
@@ -141,7 +146,10 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/policies/{name}/plan", post(policy::plan))
         .route("/v1/coverage", get(read::coverage))
         .route("/v1/lint", get(policy::lint))
-        .route("/v1/apply", post(change::apply))
+        .route("/v1/apply", post(documents::apply))
+        .route("/v1/apply/dry-run", post(documents::dry_run))
+        .route("/v1/amend", post(documents::amend))
+        .route("/v1/export", get(documents::export))
         .route("/v1/arm", post(change::arm))
         .route("/v1/disarm", post(change::disarm))
         .route("/v1/members", post(members::add))

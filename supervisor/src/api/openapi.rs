@@ -1,8 +1,8 @@
 //! The description of the API (OpenAPI 3.1), made from the handlers themselves.
 
 use super::{
-    answers, change, console, events, explain, fence_check, flight, inventory, members, policy, power,
-    problem, providers, read, spares,
+    answers, change, console, documents, events, explain, fence_check, flight, inventory, members, policy,
+    power, problem, providers, read, spares,
 };
 use axum::Json;
 use utoipa::OpenApi;
@@ -59,7 +59,10 @@ use utoipa::OpenApi;
         change::cancel,
         change::arm,
         change::disarm,
-        change::apply,
+        documents::apply,
+        documents::dry_run,
+        documents::amend,
+        documents::export,
         members::list,
         members::add,
         members::promote,

@@ -5,6 +5,7 @@
 
 mod beforehand;
 mod detail;
+mod diff;
 mod fence;
 mod inventory;
 mod list;
@@ -18,6 +19,7 @@ pub(crate) use detail::{
     bundle, committed, context, described, effective_policy, event, explanation, failover, instance, node,
     policy, policy_history, power,
 };
+pub(crate) use diff::{diff, import_columns, removed_keys};
 pub(crate) use fence::node_check;
 pub(crate) use inventory::{drift, import};
 pub(crate) use list::{contexts, failovers, instances, members, nodes, policies};

@@ -13,6 +13,7 @@ mod program;
 #[path = "../../../../openstack/tests/support/shelf.rs"]
 mod shelf;
 mod real {
+    mod inventory;
     mod openstack;
     mod policy;
     mod stock;

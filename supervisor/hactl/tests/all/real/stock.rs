@@ -9,7 +9,7 @@ use std::io::Write;
 use std::process::Stdio;
 use supervisor::clock;
 
-fn write(daemon: &Daemon, name: &str, text: &str) -> String {
+pub(super) fn write(daemon: &Daemon, name: &str, text: &str) -> String {
     let path = daemon.home.dir().join(name);
     std::fs::write(&path, text).unwrap();
     path.to_str().unwrap().to_owned()
@@ -23,7 +23,7 @@ async fn propose(daemon: &Daemon, command: Command) -> LogIndex {
 }
 
 /// `web` on n1, which is healthy and has a serial number; no spare.
-async fn cluster() -> (tempfile::TempDir, Daemon) {
+pub(super) async fn cluster() -> (tempfile::TempDir, Daemon) {
     let (dir, daemon) = one_member().await;
     let inventory = "[[provider]]\nname = \"rack\"\nkind = \"rack\"\nurl = \"http://127.0.0.1:1\"\ntoken = \"t-secret\"\n\
                      [[node]]\nname = \"n1\"\nidentity = { serial = \"CZJ0123456\" }\ndomains = { rack = \"r1\" }\n\
@@ -96,7 +96,7 @@ async fn a_spare_comes_covers_and_goes() {
 }
 
 /// Runs `hactl` at a terminal where this is typed.
-fn typed(daemon: &Daemon, args: &[&str], answer: &str) -> (i32, String, String) {
+pub(super) fn typed(daemon: &Daemon, args: &[&str], answer: &str) -> (i32, String, String) {
     let pair = openpty(None, None).unwrap();
     let mut command = hactl(daemon, args);
     command.stdin(Stdio::from(pair.slave)).stdout(Stdio::piped()).stderr(Stdio::piped());

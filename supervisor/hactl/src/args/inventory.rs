@@ -1,0 +1,65 @@
+//! The arguments of `apply`, `export`, `import` and `node set`.
+
+use super::Force;
+use clap::Args;
+use std::path::PathBuf;
+
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Writing {
+    /// Show which keys would be added, changed and removed, and change nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) force: Force,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  hactl export > inventory.toml\n  hactl export node/db-1 instance -o yaml"
+)]
+pub(crate) struct Export {
+    /// Only these kinds (provider, node, instance, policy) or objects.
+    #[arg(value_name = "KIND[/NAME]")]
+    pub(crate) only: Vec<String>,
+    /// Include the secrets, encrypted for this cluster, in place of `sealed:unchanged`.
+    #[arg(long)]
+    pub(crate) sealed: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  hactl import servers.csv --dry-run\n  hactl import servers.csv --column 'Mgmt IP=bmc.address'\n  hactl import hosts.ini --limit databases --default bmc.user=ha --default bmc.password=-"
+)]
+pub(crate) struct Import {
+    /// A CSV file, an Ansible inventory, or documents as for `apply`; `-` is standard input.
+    pub(crate) file: PathBuf,
+    /// What a column or Ansible variable holds: a key of `node set`, `name`, `instance`, `policy`, or `ignore`.
+    #[arg(long, value_name = "HEADER=KEY")]
+    pub(crate) column: Vec<String>,
+    /// A value for nodes that have none. For a secret write `KEY=-`, as with `node set`.
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) default: Vec<String>,
+    /// Only these hosts or Ansible groups.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub(crate) limit: Vec<String>,
+    /// Ask no questions about the file, even on a terminal.
+    #[arg(long)]
+    pub(crate) yes: bool,
+    #[command(flatten)]
+    pub(crate) writing: Writing,
+}
+
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  hactl node set db-1 domains.rack=r2 labels.old-\n  hactl node set db-1 bmc.user=ha bmc.password=-\n  hactl node set db-1 fencing.2.address=10.0.9.12 --dry-run"
+)]
+pub(crate) struct NodeSet {
+    /// The node.
+    pub(crate) name: String,
+    /// KEY=VALUE sets a key of the node's document, KEY- removes it. For a secret write KEY=-: it is prompted for, or
+    /// read from a line of standard input. Lists count from 1; `bmc` is the node's first BMC.
+    #[arg(required = true, value_name = "KEY=VALUE")]
+    pub(crate) changes: Vec<String>,
+    #[command(flatten)]
+    pub(crate) writing: Writing,
+}

@@ -1,0 +1,199 @@
+//! Reads a file as text, and documents in TOML, YAML or JSON. The content decides the format, so pipes work like files.
+//! Errors never quote a line, for it may hold a password.
+
+use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use policies::Documents;
+use serde::de::DeserializeOwned;
+use std::io::Read;
+use std::path::Path;
+use supervisor::document;
+use supervisor::files::FILE_BYTES_MAX;
+
+/// Enough for 10,000 nodes with their instances; it stops aliases that expand without end.
+const YAML_EVENTS_MAX: usize = 4_000_000;
+
+pub(super) struct Text {
+    pub(super) file: String,
+    pub(super) text: String,
+    pub(super) encoding: &'static Encoding,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Syntax {
+    Toml,
+    Yaml,
+    Json,
+}
+
+impl Text {
+    /// A file, or standard input for `-`.
+    pub(super) fn read(path: &Path) -> Result<Text, String> {
+        let mut bytes = vec![];
+        let mut fill = |source: &mut dyn Read| source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes);
+        let (file, read) = match path == Path::new("-") {
+            true => ("standard input".to_owned(), fill(&mut std::io::stdin())),
+            false => {
+                (path.display().to_string(), std::fs::File::open(path).and_then(|mut file| fill(&mut file)))
+            }
+        };
+        if read.map_err(|error| format!("open {file}: {error}"))? as u64 > FILE_BYTES_MAX {
+            return Err(format!("{file} is larger than {} MiB; split it", FILE_BYTES_MAX >> 20));
+        }
+        Text::decode(file, &bytes)
+    }
+
+    pub(super) fn decode(file: String, bytes: &[u8]) -> Result<Text, String> {
+        let without_mark = match bytes {
+            [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
+                return Err(format!(
+                    "{file} is a workbook or an archive; save the sheet as CSV and import that"
+                ));
+            }
+            [_, 0, ..] => UTF_16LE,
+            [0, ..] => UTF_16BE,
+            _ if str::from_utf8(bytes).is_ok() => UTF_8,
+            _ => WINDOWS_1252,
+        };
+        let (text, encoding, is_damaged) = without_mark.decode(bytes);
+        if is_damaged || text.contains('\0') {
+            return Err(format!("{file} is not text in a known encoding; save it as UTF-8"));
+        }
+        Ok(Text { file, text: text.into_owned(), encoding })
+    }
+
+    /// Nothing in a file says which 8-bit code page it has, so only its ASCII is certain.
+    pub(super) fn is_unicode(&self) -> bool {
+        self.encoding != WINDOWS_1252
+    }
+
+    /// Lines without their margins, blank lines and comments.
+    pub(super) fn lines(&self) -> impl Iterator<Item = &str> {
+        self.text.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
+    }
+
+    pub(super) fn syntax(&self) -> Syntax {
+        let first = self.lines().next().unwrap_or_default();
+        if first.starts_with(['{', '/']) {
+            Syntax::Json
+        } else if first.starts_with(['-', '%']) || first.matches([':', '=', '[']).next() == Some(":") {
+            Syntax::Yaml
+        } else {
+            Syntax::Toml
+        }
+    }
+
+    pub(super) fn documents(&self) -> Result<Documents, String> {
+        if !self.is_unicode() {
+            return Err(format!("{} is not UTF-8 text; save it as UTF-8", self.file));
+        }
+        match self.syntax() {
+            Syntax::Toml => document::read(&self.file, &self.text)
+                .map_err(|error| self.error(error.line as u64, &error.message)),
+            Syntax::Json => self.json(),
+            Syntax::Yaml => {
+                let mut all = Documents::default();
+                for Documents { providers, nodes, instances, policies } in self.yaml()? {
+                    all.providers.extend(providers);
+                    all.nodes.extend(nodes);
+                    all.instances.extend(instances);
+                    all.policies.extend(policies);
+                }
+                Ok(all)
+            }
+        }
+    }
+
+    pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, String> {
+        serde_json::from_slice(self.text.as_bytes()).map_err(|error| {
+            let hint =
+                if error.is_syntax() { " (JSON allows no comments and no trailing commas)" } else { "" };
+            self.error(error.line() as u64, &error.to_string()) + hint
+        })
+    }
+
+    /// Each document of a YAML stream. `no`, `007` and `1_0` stay text.
+    pub(super) fn yaml<T: DeserializeOwned>(&self) -> Result<Vec<T>, String> {
+        let options = serde_saphyr::options! {
+            with_snippet: false,
+            strict_booleans: true,
+            leading_zero_numbers_as_strings: true,
+            underscored_numbers_as_strings: true,
+            reject_unsupported_tags: false,
+            budget: serde_saphyr::budget! {
+                max_events: YAML_EVENTS_MAX,
+                max_nodes: YAML_EVENTS_MAX,
+                max_documents: YAML_EVENTS_MAX,
+                enforce_alias_anchor_ratio: false,
+            },
+        };
+        serde_saphyr::from_str_multiple_with_options(&self.text, options)
+            .map_err(|error| self.error(error.location().map_or(1, |at| at.line()), &error.to_string()))
+    }
+
+    fn error(&self, line: u64, message: &str) -> String {
+        format!("{}:{line}: {}", self.file, explained(message))
+    }
+}
+
+/// A parser's message without its position and without a value of the wrong type, with the key that was probably meant.
+pub(super) fn explained(message: &str) -> String {
+    let message = message.rsplit_once(" at line ").map_or(message, |(message, _)| message);
+    if message.contains("non-finite float") {
+        return "a value looks like a number that is too large; put it in quotes".to_owned();
+    }
+    let expected = message.rsplit_once(", expected ").map_or("", |(_, expected)| expected);
+    if message.contains("invalid type: ") {
+        let hint = if expected.contains("string") { "; put it in quotes" } else { "" };
+        return format!("a value has the wrong type, expected {expected}{hint}");
+    }
+    let keys =
+        expected.trim_start_matches("one of ").split([' ', ',', '`']).filter(|key| !["", "or"].contains(key));
+    match document::unknown_key(message).and_then(|key| document::nearest(key, keys)) {
+        Some(meant) => format!("{message}; did you mean `{meant}`?"),
+        None => message.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<Documents, String> {
+        Text::decode("f".to_owned(), text.as_bytes())?.documents()
+    }
+
+    #[test]
+    fn three_formats_say_the_same() {
+        let toml =
+            read("# a: b\nnode = [{name = 'a', labels = {x = '007', y = 'no', z = '1.10'}}, {name = 'b'}]")
+                .unwrap();
+        for text in [
+            "\u{feff}# a = b\r\nnode:\r\n- name: a\r\n  labels: {x: 007, y: no, z: 1.10}\r\n---\r\nnode: [{name: b}]\r\n---\r\n",
+            r#" {"node": [{"name": "a", "labels": {"x": "007", "y": "no", "z": "1.10"}}, {"name": "b"}]}"#,
+        ] {
+            assert_eq!(read(text).unwrap(), toml);
+        }
+    }
+
+    #[test]
+    fn a_mistake_is_named_without_the_password() {
+        let yaml = |password| {
+            format!(
+                "node:\n- name: a\n  fencing:\n  - driver: ipmi\n    address: b\n    user: u\n    password: {password}\n"
+            )
+        };
+        for (text, why) in [
+            ("node:\n- name: a\n  agentkey: 4711\n".to_owned(), "did you mean `agent_key`?"),
+            ("{\"node\": [\n{\"agent_key\": 4711}]}".to_owned(), "f:2: a value has the wrong type"),
+            ("[[node]]\nagent_key = 4711".to_owned(), "put it in quotes"),
+            (yaml("4711"), "put it in quotes"),
+            (yaml("*4711"), "f:7"),
+            (yaml("!x4711"), "f:"),
+            (yaml("1e4711"), "f:"),
+            (yaml("'4711"), "f:"),
+        ] {
+            let said = read(&text).unwrap_err();
+            assert!(said.contains(why) && !said.contains("4711"), "{text}: {said}");
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Which key a column header or an Ansible variable stands for.
+
+/// Headers are compared by their letters and digits, in lower case.
+const HEADERS: &[(&str, &str)] = &[
+    (
+        "name",
+        "name host hostname node nodename server servername machine machinename device devicename systemname computername inventoryhostname",
+    ),
+    (
+        "probe.tcp",
+        "ip ipaddress ipaddr ipadresse ipv4 ipv4address hostip hostaddress serverip osip primaryip primaryipv4 ansiblehost ansiblesshhost",
+    ),
+    ("identity.serial", "serial serialnumber serialno serialnr sn servicetag seriennummer"),
+    ("identity.guid", "guid systemguid systemuuid smbiosuuid productuuid"),
+    ("domains.rack", "rack rackname rackid rackno racknumber cabinet"),
+    ("domains.pdu", "pdu"),
+    ("domains.room", "room"),
+    ("domains.site", "site datacenter datacentre dc"),
+    ("domains.zone", "zone availabilityzone az"),
+    ("boot_macs", "bootmac bootmacs bootmacaddress pxemac pxemacaddress"),
+    ("initiator", "initiator initiatorname iqn iscsiinitiator"),
+    (
+        "capabilities.memory",
+        "memory ram memorygb ramgb memorygib ramgib memorymb rammb memorymib rammib memorytb ramtb",
+    ),
+    ("capabilities.cpus", "threads cputhreads logicalcpus vcpus"),
+    ("agent_key", "agentkey haagentkey"),
+    ("instance", "instance instancename hainstance"),
+    ("policy", "policy hapolicy"),
+];
+
+const BMC_WORDS: &str = "bmc ipmi idrac drac ilom ilo irmc imm xcc cimc oob outofband redfish";
+/// What stands beside one of [`BMC_WORDS`].
+const BMC_HEADERS: &[(&str, &str)] = &[
+    ("bmc.address", "ip ipv4 address addr adresse ipaddress ipaddr host hostname fqdn url"),
+    ("bmc.port", "port"),
+    ("bmc.user", "user username login account benutzer"),
+    ("bmc.password", "password pass passwd pwd pw passwort"),
+    ("bmc.driver", "driver protocol"),
+    ("bmc.cipher_suite", "cipher ciphersuite"),
+    ("bmc.fingerprint", "fingerprint"),
+    ("bmc.system", "system systemid"),
+    ("identity.guid", "guid"),
+];
+
+/// These may be the BMC's or the operating system's, sockets or threads, a row of racks or of the sheet.
+const UNCLEAR_HEADERS: &[(&str, &str)] = &[
+    ("bmc.address", "mgmt mgmtip mgmtaddress managementip managementaddress"),
+    ("bmc.user", "user username login"),
+    ("bmc.password", "password pass passwd pwd"),
+    ("bmc.port", "port"),
+    ("bmc.driver", "driver protocol"),
+    ("probe.tcp", "address"),
+    ("boot_macs", "mac macaddress"),
+    ("identity.guid", "uuid"),
+    ("capabilities.cpus", "cpus cores"),
+    ("domains.row", "row"),
+    ("domains.chassis", "chassis enclosure"),
+    ("domains.switch", "switch"),
+    ("instance", "service workload application"),
+    ("name", "fqdn dnsname"),
+];
+
+/// A header that begins with one of these and a dot is a key as it stands.
+const TABLES: &str = "bmc identity domains labels fencing ports standby probe capabilities";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Meaning {
+    Key(String),
+    /// Perhaps this key; only the operator can say.
+    Unclear(&'static str),
+    Unused,
+}
+
+impl Meaning {
+    pub(super) fn key(&self) -> Option<&str> {
+        if let Meaning::Key(key) = self { Some(key) } else { None }
+    }
+}
+
+/// What `--column` says: header and key.
+pub(super) struct Columns(Vec<(String, String)>);
+
+impl Columns {
+    pub(super) fn parse(arguments: &[String]) -> Result<Columns, String> {
+        let pair = |argument: &String| match argument.rsplit_once('=') {
+            Some((header, key)) if !key.is_empty() => Ok((header.to_owned(), key.trim().to_owned())),
+            _ => Err(format!("--column {argument:?}: write HEADER=KEY, like 'Mgmt IP=bmc.address'")),
+        };
+        arguments.iter().map(pair).collect::<Result<_, _>>().map(Columns)
+    }
+
+    pub(super) fn meanings(&self, headers: &[String]) -> Result<Vec<Meaning>, String> {
+        let is_there = |named: &str| headers.iter().any(|header| folded(header) == folded(named));
+        if let Some((named, _)) = self.0.iter().find(|(named, _)| !is_there(named)) {
+            return Err(format!(
+                "--column: there is no column {named:?}; choose from: {}",
+                headers.join(", ")
+            ));
+        }
+        let all: Vec<_> = headers.iter().map(|header| self.meaning(header)).collect();
+        let settled = |meaning: &Meaning| match meaning {
+            Meaning::Unclear(key) if all.iter().any(|other| other.key() == Some(*key)) => Meaning::Unused,
+            Meaning::Unclear("name") => Meaning::Key("name".to_owned()),
+            Meaning::Key(_) | Meaning::Unclear(_) | Meaning::Unused => meaning.clone(),
+        };
+        Ok(all.iter().map(settled).collect())
+    }
+
+    pub(super) fn meaning(&self, header: &str) -> Meaning {
+        let word = folded(header);
+        if let Some((_, key)) = self.0.iter().find(|(named, _)| folded(named) == word) {
+            return if key == "ignore" { Meaning::Unused } else { Meaning::Key(key.clone()) };
+        }
+        let header = header.trim();
+        let is_key = header.split_once('.').is_some_and(|(table, _)| TABLES.split(' ').any(|it| it == table));
+        match find(HEADERS, &word).or_else(|| of_bmc(&word)).or(is_key.then_some(header)) {
+            // `--column` takes a key away from the column that would have had it.
+            Some(key) if self.0.iter().any(|(_, named)| named == key) => Meaning::Unused,
+            Some(key) => Meaning::Key(key.to_owned()),
+            None => find(UNCLEAR_HEADERS, &word).map_or(Meaning::Unused, Meaning::Unclear),
+        }
+    }
+}
+
+/// `iDRAC IP`, `IP (iLO)`, `iLO/iDRAC user`.
+fn of_bmc(word: &str) -> Option<&'static str> {
+    let mut rest = word;
+    while let Some(shorter) =
+        BMC_WORDS.split(' ').find_map(|bmc| rest.strip_prefix(bmc).or(rest.strip_suffix(bmc)))
+    {
+        rest = shorter;
+    }
+    find(BMC_HEADERS, if rest.is_empty() { "address" } else { rest }).filter(|_| rest != word)
+}
+
+fn find(table: &[(&'static str, &str)], word: &str) -> Option<&'static str> {
+    table.iter().find(|(_, words)| words.split(' ').any(|it| it == word)).map(|(key, _)| *key)
+}
+
+pub(super) fn folded(header: &str) -> String {
+    header.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "")
+}

@@ -1,0 +1,117 @@
+//! Reads CSV as spreadsheets save it. The header row and the separator are those that give the most known column names.
+
+use super::columns::{Columns, Meaning, folded};
+use super::{ROWS_MAX, Row, Table};
+
+const SEPARATORS: [(u8, &str); 4] = [(b',', "commas"), (b';', "semicolons"), (b'\t', "tabs"), (b'|', "bars")];
+/// Rows in which the header is looked for.
+const TITLE_ROWS_MAX: usize = 50;
+/// As many as Excel has.
+const COLUMNS_MAX: usize = 16_384;
+/// Appended as a last row. A quote that is never closed swallows it, along with the rows before it. No text holds it.
+const END: &str = "\0";
+
+/// The line on which it begins, and its cells.
+type Record = (u64, Vec<String>);
+
+pub(super) fn read(text: &str, columns: &Columns) -> Result<Table, String> {
+    let text = format!("{}\n{END}\n", text.replace("\r\n", "\n").replace('\r', "\n"));
+    let mut best = (0, 0, b',', "");
+    for (separator, word) in SEPARATORS {
+        for (at, (_, cells)) in records(&text, separator, TITLE_ROWS_MAX)?.iter().enumerate() {
+            let known: Vec<_> =
+                cells.iter().map(|cell| columns.meaning(cell)).filter(|it| *it != Meaning::Unused).collect();
+            let has_name = known.iter().any(|it| it.key() == Some("name") || *it == Meaning::Unclear("name"));
+            let score = known.len() * 2 + usize::from(cells.len() > 1);
+            if has_name && score > best.0 {
+                best = (score, at, separator, word);
+            }
+        }
+    }
+    let (1.., at, separator, word) = best else {
+        return Err("found no header row with a column of server names; call it Name, or say which it is with --column 'HEADER=name'".to_owned());
+    };
+    let mut records = records(&text, separator, ROWS_MAX)?;
+    if records.len() == ROWS_MAX {
+        return Err(format!("it has {ROWS_MAX} rows or more; split it"));
+    }
+    if let Some((line, _)) = records.pop().filter(|(_, cells)| *cells != [END]) {
+        return Err(format!("line {line}: a quote is never closed; close or remove it"));
+    }
+    let mut records = records.into_iter().skip(at);
+    let (line, header) = records.next().unwrap_or_default();
+    let format = format!("CSV with {word}, header on line {line}");
+    let mut table = Table { format, headers: headers(&header), ..Table::default() };
+    for record in records {
+        add(&mut table, &header, record)?;
+    }
+    Ok(table)
+}
+
+/// An empty header gets a name, for `--column`.
+fn headers(cells: &[String]) -> Vec<String> {
+    let name = |(number, cell): (usize, &String)| match cell.split_whitespace().collect::<Vec<_>>().join(" ")
+    {
+        name if name.is_empty() => format!("column {number}"),
+        name => name,
+    };
+    (1..).zip(cells).map(name).collect()
+}
+
+fn add(table: &mut Table, header: &[String], (line, cells): Record) -> Result<(), String> {
+    let filled: Vec<&str> = cells.iter().map(|cell| cell.trim()).filter(|cell| !cell.is_empty()).collect();
+    let first = filled.first().copied().unwrap_or_default();
+    if filled.iter().all(|cell| folded(cell).is_empty()) || cells == header {
+        return Ok(());
+    }
+    let is_comment = first
+        .strip_prefix('#')
+        .is_some_and(|rest| !rest.starts_with(|c: char| c.is_ascii_uppercase() || c.is_ascii_digit()));
+    let is_total = ["total", "totals", "subtotal", "grandtotal", "sum"].contains(&folded(first).as_str());
+    if is_comment || is_total || header.len() > 1 && filled.len() == 1 && first.contains(' ') {
+        table.notes.push(format!("skipped line {line}: a comment, a heading or a total"));
+        return Ok(());
+    }
+    if cells.iter().skip(header.len()).any(|cell| !cell.trim().is_empty()) {
+        return Err(format!(
+            "line {line} has more cells than the header; quote cells that hold the separator, with no blank before the quote"
+        ));
+    }
+    // Where the header is padded, blanks are layout. Elsewhere they may belong to a password.
+    let is_padded = header.iter().any(|cell| cell.trim() != cell);
+    let cell = |cell: String| match cell.trim() {
+        inner if inner.starts_with('"') && !cell.starts_with('"') => {
+            Err("has a blank before its opening quote")
+        }
+        inner if is_padded => Ok(inner.to_owned()),
+        _ => Ok(cell),
+    };
+    let cells =
+        cells.into_iter().enumerate().filter(|(_, text)| !text.is_empty()).map(|(at, text)| (at, cell(text)));
+    table.rows.push(Row { place: format!("line {line}"), cells: cells.collect(), ..Row::default() });
+    Ok(())
+}
+
+fn records(text: &str, separator: u8, max: usize) -> Result<Vec<Record>, String> {
+    let mut reader = csv::ReaderBuilder::new()
+        .delimiter(separator)
+        .has_headers(false)
+        .flexible(true)
+        .from_reader(text.as_bytes());
+    let (mut records, mut record) = (vec![], csv::StringRecord::new());
+    while records.len() < max && reader.read_record(&mut record).map_err(|error| error.to_string())? {
+        // Counted back from its end: the record's own position is before the blank lines above it.
+        let line =
+            reader.position().line().saturating_sub(1 + record.as_slice().matches('\n').count() as u64);
+        let is_open = record.as_slice().ends_with("\0\n");
+        if record.len() > COLUMNS_MAX {
+            return Err(format!(
+                "line {line} has more than {COLUMNS_MAX} cells; check that this is the right file"
+            ));
+        }
+        if record.iter().any(|cell| !cell.is_empty()) {
+            records.push((line + u64::from(is_open), record.iter().map(str::to_owned).collect()));
+        }
+    }
+    Ok(records)
+}

@@ -1,0 +1,140 @@
+//! Files as people have them, and the nodes that they become.
+
+use super::*;
+use proptest::prelude::*;
+
+fn import(bytes: &[u8], dir: Option<&Path>, columns: &[String]) -> Result<Documents, String> {
+    let (text, columns) = (Text::decode("f".to_owned(), bytes)?, Columns::parse(columns)?);
+    let Some(table) = read(&text, dir, &columns)? else { return text.documents() };
+    let known = Documents::default();
+    let servers = servers::read(&table, &columns.meanings(&table.headers)?, &known, text.is_unicode());
+    Ok(servers
+        .and_then(|servers| servers::documents(servers, &known))
+        .map_err(|all| all.join("\n"))?
+        .documents)
+}
+
+fn of(text: &str) -> Result<Documents, String> {
+    import(text.as_bytes(), None, &[])
+}
+
+fn values(documents: &Documents, key: &str) -> Vec<String> {
+    documents.nodes.iter().map(|node| edit::get(node, key).unwrap_or_default()).collect()
+}
+
+const SHEET: &str = "Name,BMC,BMC user,BMC password,Room\nn1,b1,ha,hunter2,Süd\n";
+
+fn with(header: &str, cell: &str) -> String {
+    format!("Name,BMC,BMC user,BMC password,{header}\nn1,b1,ha,hunter2,{cell}\n")
+}
+
+#[test]
+fn a_sheet_reads_the_same_however_it_was_saved() {
+    let expected = of(SHEET).unwrap();
+    assert_eq!(values(&expected, "bmc.address"), ["b1:623"]);
+    assert_eq!(values(&expected, "domains.room"), ["Süd"]);
+    let texts = [
+        format!("\u{feff}sep=;\n{}", SHEET.replace(',', ";")).replace('\n', "\r\n"),
+        SHEET.replace(',', "\t").replace('\n', "\r"),
+        SHEET.replace(',', " | "),
+        format!("Server\nOwner: ops, 2nd floor\n,,,\n{SHEET}\n,,,\n# n2,b2\nTotal,1\n"),
+        ",Host Name,IP (iDRAC),iLO/iDRAC Login,ipmi_pass,ROOM,Notes\n,N1,b1,ha,\"hunter2\",Süd,\"a,\nb\""
+            .to_owned(),
+    ];
+    let utf16 = format!("\u{feff}{SHEET}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let windows = encoding_rs::WINDOWS_1252.encode(SHEET).0.into_owned();
+    for bytes in texts.map(String::into_bytes).into_iter().chain([utf16, windows]) {
+        assert_eq!(import(&bytes, None, &[]), Ok(expected.clone()), "{}", String::from_utf8_lossy(&bytes));
+    }
+    assert_eq!(
+        import(SHEET.replace("Name", "Kiste").as_bytes(), None, &["Kiste=name".to_owned()]),
+        Ok(expected)
+    );
+}
+
+#[test]
+fn cells_become_values() {
+    for (header, cell, key, value) in [
+        ("IP", "127.0.0.1/8", "probe.tcp", "127.0.0.1:22"),
+        ("IP", "::1", "probe.tcp", "[::1]:22"),
+        ("IPMI port", "6230.0", "bmc.address", "b1:6230"),
+        ("S/N", "=\"007\"", "identity.serial", "007"),
+        ("S/N", "n/a", "identity.serial", ""),
+        ("RAM (GB)", "256", "capabilities.memory", "256GiB"),
+        ("RAM (MB)", "2.62144E+05", "capabilities.memory", "256GiB"),
+        ("PXE MAC", "5254.00AB.CDEF", "boot_macs.1", "52:54:00:ab:cd:ef"),
+        ("MAC", "5254.00AB.CDEF", "boot_macs", ""),
+        ("labels.tier", "1", "labels.tier", "1"),
+        ("BMC protocol,BMC fingerprint", "Redfish,AB", "bmc.url", "https://b1"),
+    ] {
+        assert_eq!(values(&of(&with(header, cell)).unwrap(), key), [value], "{header}");
+    }
+}
+
+#[test]
+fn what_is_ambiguous_is_named() {
+    for (text, why) in [
+        (with("Serial", "1.23E+11").replace("\nn1", "\n\nn1"), "line 3, column \"Serial\": the spreadsheet"),
+        (with("IP", "127.0.0.010"), "leading zeros"),
+        (with("IP", "127.0.0.1 / 127.0.0.2"), "not one address"),
+        (with("RAM (MB)", "2.62E+05"), "rounded"),
+        (with("RAM", "256"), "size is unclear"),
+        (with("RAM", "1.024 GB"), "size is unclear"),
+        (with("iLO", "b2"), "gives another bmc.address"),
+        (with("Rack", "r1\nn2,b2,ha,p,R1"), "only in case"),
+        (with("Rack", "r1\nN1,b2,ha,p,r1"), "line 3 has the same name as line 2"),
+        (with("Rack", "r1,r2"), "more cells"),
+        (with("Notes", "\"19 inch\nn2,b2,ha,p,"), "line 2: a quote is never closed"),
+        (SHEET.replace("hunter2", "hunter2 "), "blanks around it"),
+        (SHEET.replace("BMC password", "Password"), "bmc.password is missing for n1"),
+        (SHEET.replace("b1", "https://b1/"), "bmc.fingerprint is missing"),
+        ("PK\x03\x04".to_owned(), "save the sheet as CSV"),
+        ("n1 bmc=b1 bmc_user=u bmc_pass=hunter2#x".to_owned(), "bmc.password is missing"),
+        (
+            "all:\n hosts:\n  n1:\n   bmc_pass: !vault |\n    $ANSIBLE_VAULT;1.1;AES256\n".to_owned(),
+            "bmc.password is missing",
+        ),
+        ("all:\n hosts:\n  n1: {rack: 1.10}".to_owned(), "loses digits"),
+        ("[a]\nn1 rack=1\n[b]\nn1 rack=2".to_owned(), "host n1, column \"rack\": it is set twice"),
+        ("[a]\nn1 rack={{rack}}".to_owned(), "template"),
+        ("[a:children]\nb\n[b:children]\na".to_owned(), "contain each other"),
+        ("[a]\nn[1:999][1:999]".to_owned(), "line 2: write a host"),
+    ] {
+        let said = of(&text).unwrap_err();
+        assert!(said.contains(why) && !said.contains("hunter2"), "{text}: {said}");
+    }
+}
+
+/// `list.json` is what `ansible-inventory --list` of ansible-core 2.19.15 prints for both inventories.
+#[test]
+fn an_inventory_reads_as_ansible_reads_it() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/ansible");
+    let file = |name: &str| std::fs::read(dir.join(name)).unwrap();
+    let expected = import(&file("list.json"), None, &[]).unwrap();
+    assert_eq!(values(&expected, "domains.rack"), ["r2", "r3", "r 7"]);
+    assert_eq!(values(&expected, "domains.site"), ["ams", "ams", "own"]);
+    assert_eq!(values(&expected, "probe.tcp"), ["db09:22", "db10:22", "127.0.1.1:2222"]);
+    assert_eq!(values(&expected, "bmc.address")[0], "db09-bmc.invalid:623");
+    for name in ["hosts.ini", "hosts.yml"] {
+        assert_eq!(import(&file(name), Some(&dir), &[]).unwrap(), expected, "{name}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_file_is_read_or_refused(
+        sample in prop::sample::select(vec![
+            SHEET,
+            include_str!("../../../testdata/ansible/hosts.ini"),
+            include_str!("../../../testdata/ansible/hosts.yml"),
+            "node:\n- name: n1\n",
+        ]),
+        at in any::<prop::sample::Index>(),
+        damage in r#"([\[\]{}:=,"'#&*\n 0-9]|\PC){1,6}"#,
+    ) {
+        let (head, tail) = sample.as_bytes().split_at(at.index(sample.len()));
+        if let Err(why) = import(&[head, damage.as_bytes(), tail].concat(), None, &[]) {
+            prop_assert!(!why.is_empty() && !why.contains("a#b"), "{}", why);
+        }
+    }
+}

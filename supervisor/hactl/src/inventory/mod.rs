@@ -1,0 +1,133 @@
+//! The verbs that read and change the inventory: `apply`, `export`, `import` and `node set`.
+
+mod edit;
+mod formats;
+mod import;
+
+use crate::args::{Export, NodeSet, Writing};
+use crate::render;
+use crate::run::{Done, Failure, Session, segment};
+use edit::Edit;
+use policies::{Documents, NodeId};
+use reqwest::Method;
+use std::io::{BufRead, IsTerminal, Read, Write};
+use std::path::Path;
+use std::process::ExitCode;
+use supervisor::api::answers::Described;
+use supervisor::api::{Amending, Applying, Code, DryRun};
+use supervisor::client::ClientError;
+use supervisor::files::FILE_BYTES_MAX;
+
+impl Session {
+    pub(crate) async fn apply(&self, file: &Path, writing: Writing) -> Done {
+        let documents = formats::Text::read(file).and_then(|text| text.documents());
+        self.replace(documents.map_err(usage)?, writing).await
+    }
+
+    pub(crate) async fn export(&self, Export { only, sealed }: Export) -> Done {
+        let documents = self.exported(&only.join(","), sealed).await?;
+        let toml = toml::to_string(&documents).map_err(|error| Failure::local("write TOML", &error))?;
+        self.print(&documents, |_| toml.clone())
+    }
+
+    pub(crate) async fn set_node(&self, NodeSet { name, changes, writing }: NodeSet) -> Done {
+        let name = name.parse::<NodeId>().map_err(usage)?;
+        let edits = edits(&changes)?;
+        let before = self.exported(&format!("node/{name}"), true).await?;
+        let nodes = before.nodes.iter().map(|node| edit::edited(node, &edits));
+        let nodes = nodes.collect::<Result<_, _>>().map_err(|why| usage(format!("node/{name}: {why}")))?;
+        self.amend(Amending { before, documents: Documents { nodes, ..Documents::default() } }, writing).await
+    }
+
+    async fn exported(&self, only: &str, sealed: bool) -> Result<Documents, Failure> {
+        let path = format!("/v1/export?only={}&sealed={sealed}", segment(only));
+        self.client.get(&path).await.map_err(with_upgrade_hint)
+    }
+
+    async fn replace(&self, documents: Documents, writing: Writing) -> Done {
+        if documents == Documents::default() {
+            tell("warning: the file describes nothing; check that it is the right one\n")?;
+        }
+        if writing.dry_run {
+            return self.print_dry_run(documents, writing).await;
+        }
+        let described: Described =
+            self.order_gated(Method::POST, "/v1/apply", &Applying { documents }, writing.force.force).await?;
+        let done = self.print(&described, |described| render::described(described, &self.printer.screen()));
+        tell(&render::removed_keys(&described.objects))?;
+        done
+    }
+
+    async fn amend(&self, amending: Amending, writing: Writing) -> Done {
+        if writing.dry_run {
+            return self.print_dry_run(amending.documents, writing).await;
+        }
+        let described: Described =
+            self.order_gated(Method::POST, "/v1/amend", &amending, writing.force.force).await?;
+        self.print(&described, |described| render::diff(&described.objects, "", &self.printer.screen()))
+    }
+
+    async fn dry_run(&self, documents: Documents, force: bool) -> Result<DryRun, Failure> {
+        let path = format!("/v1/apply/dry-run?force={force}");
+        self.client.order(Method::POST, &path, &Applying { documents }).await.map_err(with_upgrade_hint)
+    }
+
+    async fn print_dry_run(&self, documents: Documents, writing: Writing) -> Done {
+        let tried = self.dry_run(documents, writing.force.force).await?;
+        self.print(&tried, |tried| render::diff(&tried.objects, " (dry run)", &self.printer.screen()))?;
+        tried.refused.map_or(Ok(ExitCode::SUCCESS), |problem| Err(ClientError::Refused(problem).into()))
+    }
+}
+
+fn with_upgrade_hint(mut error: ClientError) -> Failure {
+    if let ClientError::Refused(problem) = &mut error
+        && problem.code == Code::NotThere
+        && problem.error.contains(" /v1/")
+    {
+        problem.hint =
+            "this member runs an older release; upgrade the members first. Nothing was changed".to_owned();
+    }
+    error.into()
+}
+
+/// Parses `KEY=VALUE` arguments, then reads their secrets in order.
+fn edits(arguments: &[String]) -> Result<Vec<Edit>, Failure> {
+    let mut edits = edit::parse(arguments).map_err(usage)?;
+    for Edit { key, value } in &mut edits {
+        if let Some(value) = value.as_mut().filter(|_| edit::is_secret(key)) {
+            *value = read_secret(&format!("{key}: "))?;
+            if value.is_empty() {
+                return Err(usage(format!(
+                    "{key} is empty; type it, or give each secret as a line of standard input"
+                )));
+            }
+        }
+    }
+    Ok(edits)
+}
+
+fn read_secret(prompt: &str) -> Result<String, Failure> {
+    if std::io::stdin().is_terminal() {
+        return rpassword::prompt_password(prompt)
+            .map_err(|error| Failure::local("read from the terminal", &error));
+    }
+    let mut line = String::new();
+    let read = std::io::stdin().lock().take(FILE_BYTES_MAX).read_line(&mut line);
+    read.map_err(|error| Failure::local("read standard input", &error))?;
+    Ok(line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Writes to standard error.
+fn tell(text: &str) -> Result<(), Failure> {
+    write!(std::io::stderr(), "{}", printable(text))
+        .map_err(|error| Failure::local("write to standard error", &error))
+}
+
+fn usage(why: impl std::fmt::Display) -> Failure {
+    Failure::Usage(printable(&format!("{why}")))
+}
+
+/// Text from a file must not steer the terminal.
+fn printable(text: &str) -> String {
+    text.replace(|c: char| c.is_control() && c != '\n', " ")
+}

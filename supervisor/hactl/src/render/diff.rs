@@ -1,0 +1,40 @@
+//! What documents change, key by key.
+
+use super::{Screen, Tone, described, table};
+use supervisor::api::KeyChange;
+use supervisor::api::answers::{Described, ObjectChange};
+
+pub(crate) fn diff(objects: &[ObjectChange], suffix: &str, screen: &Screen) -> String {
+    let line = |KeyChange { key, old, new }: &KeyChange| {
+        let (tone, text) = match (old, new) {
+            (Some(old), Some(new)) => (Tone::Careful, format!("~ {key} = {old} -> {new}")),
+            (Some(old), None) => (Tone::Bad, format!("- {key} = {old}")),
+            (None, new) => (Tone::Good, format!("+ {key} = {}", new.as_deref().unwrap_or_default())),
+        };
+        format!("  {}\n", screen.tint(tone, &text.replace(char::is_control, " ")))
+    };
+    let object = |object: &ObjectChange| {
+        let head = described(&Described { objects: vec![object.clone()], index: None }, screen);
+        format!("{}{suffix}\n{}", head.trim_end(), object.keys.iter().map(line).collect::<String>())
+    };
+    objects.iter().map(object).collect()
+}
+
+/// A warning with the keys that `apply` has removed, and their values; empty if there are none.
+pub(crate) fn removed_keys(objects: &[ObjectChange]) -> String {
+    let mut text = String::new();
+    for ObjectChange { object, keys, .. } in objects {
+        for KeyChange { key, old, .. } in keys.iter().filter(|change| change.new.is_none()) {
+            let old = old.as_deref().unwrap_or_default();
+            text += &format!("warning: {object}: removed {} = {old}\n", key.escape_debug());
+        }
+    }
+    if !text.is_empty() {
+        text += "A document replaces the whole object. Preview with --dry-run; `hactl node set` changes single keys.\n";
+    }
+    text
+}
+
+pub(crate) fn import_columns(rows: Vec<Vec<String>>) -> String {
+    table(&["COLUMN", "VALUES", "READ AS"], rows, "No columns.")
+}

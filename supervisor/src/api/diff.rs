@@ -1,0 +1,85 @@
+//! Which keys differ between two sets of documents. Secrets are compared sealed, and never shown.
+
+use crate::seal::SEALED;
+use policies::Documents;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
+
+/// A key that is added, changed or removed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct KeyChange {
+    /// Its dotted path. Lists count from 1: `fencing.1.address`.
+    pub key: String,
+    /// The old value as JSON text, or `(secret)`. Absent if the key is added.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old: Option<String>,
+    /// The new value. Absent if the key is removed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub new: Option<String>,
+}
+
+type Keys = BTreeMap<String, Value>;
+
+/// The changed keys of each object that differs, by `kind/name`.
+pub(super) fn between(
+    old: &Documents,
+    new: &Documents,
+) -> serde_json::Result<BTreeMap<String, Vec<KeyChange>>> {
+    let (old, new, none) = (objects(old)?, objects(new)?, Keys::new());
+    let changes = |object: &String| {
+        let (old, new) = (old.get(object).unwrap_or(&none), new.get(object).unwrap_or(&none));
+        let change = |key: &String| KeyChange {
+            key: key.clone(),
+            old: old.get(key).map(|value| shown(key, value)),
+            new: new.get(key).map(|value| shown(key, value)),
+        };
+        (object.clone(), differing(old, new).into_iter().map(change).collect())
+    };
+    Ok(differing(&old, &new).into_iter().map(changes).collect())
+}
+
+fn differing<'a, T: PartialEq>(
+    old: &'a BTreeMap<String, T>,
+    new: &'a BTreeMap<String, T>,
+) -> BTreeSet<&'a String> {
+    old.keys().chain(new.keys()).filter(|key| old.get(*key) != new.get(*key)).collect()
+}
+
+fn objects(documents: &Documents) -> serde_json::Result<BTreeMap<String, Keys>> {
+    let mut objects = BTreeMap::new();
+    let kinds = serde_json::to_value(documents)?;
+    for (kind, list) in kinds.as_object().into_iter().flatten() {
+        for object in list.as_array().into_iter().flatten() {
+            let mut keys = Keys::new();
+            flatten("", object, &mut keys);
+            if let Some(Value::String(name)) = keys.remove("name") {
+                objects.insert(format!("{kind}/{name}"), keys);
+            }
+        }
+    }
+    Ok(objects)
+}
+
+fn flatten(path: &str, value: &Value, keys: &mut Keys) {
+    let below = |key: &str| if path.is_empty() { key.to_owned() } else { format!("{path}.{key}") };
+    match value {
+        Value::Null => {}
+        Value::Object(table) => table.iter().for_each(|(key, value)| flatten(&below(key), value, keys)),
+        Value::Array(list) if list.iter().any(Value::is_object) => {
+            (1usize..)
+                .zip(list)
+                .for_each(|(number, value)| flatten(&below(&number.to_string()), value, keys));
+        }
+        _ => drop(keys.insert(path.to_owned(), value.clone())),
+    }
+}
+
+/// People also put passwords into URLs and into cloud-init's user data.
+fn shown(key: &str, value: &Value) -> String {
+    let text = value.to_string();
+    let has_login = text.rsplit_once('@').is_some_and(|(login, _)| login.contains(':'));
+    let is_sealed = value.as_str().is_some_and(|text| text.starts_with(SEALED));
+    if is_sealed || has_login || key.ends_with(".user_data") { "(secret)".to_owned() } else { text }
+}

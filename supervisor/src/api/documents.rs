@@ -1,0 +1,262 @@
+//! The inventory as documents: export it, try a change, make it.
+//!
+//! A dry run and a conditional change have their own routes. An older leader would ignore a query parameter of `/v1/apply`
+//! and make the change.
+
+use super::answers::{Change, Described, ObjectChange};
+use super::change::{Applying, Body};
+use super::compare::{compare, duplicate};
+use super::gate::{Force, gated, propose_gated};
+use super::{ApiState, Code, Problem, diff};
+use crate::agents::Agents;
+use crate::auth::{Caller, Role};
+use crate::clock;
+use crate::seal::{Seal, hide_node, hide_provider};
+use axum::extract::{Query, State};
+use axum::{Extension, Json};
+use policies::{
+    ClusterState, Command, Documents, Instance, LogIndex, PolicyDocument, Proposal, Rejected, first_of,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use utoipa::{IntoParams, ToSchema};
+
+const KINDS: [&str; 4] = ["provider", "node", "instance", "policy"];
+/// Objects that a conflict names.
+const NAMED_MAX: usize = 5;
+
+/// Held from reading the state to the commit, so that no other documents get in between.
+#[derive(Clone, Default)]
+pub(super) struct WriteLock(Arc<tokio::sync::Mutex<()>>);
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Selection {
+    /// Kinds or objects, separated by commas: `node/db-1,instance`. Absent: everything.
+    only: Option<String>,
+    /// True: secrets are encrypted texts that only this cluster can open. Otherwise they read `sealed:unchanged`.
+    #[serde(default)]
+    sealed: bool,
+}
+
+/// Documents to apply unless somebody else has changed their objects.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Amending {
+    /// The same objects as `/v1/export?sealed=true` gave them. One that is left out must not exist yet.
+    #[schema(value_type = Object)]
+    pub before: Documents,
+    /// As for `/v1/apply`.
+    #[schema(value_type = Object)]
+    pub documents: Documents,
+}
+
+/// What `apply` would do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct DryRun {
+    /// Each object of the documents, in their order.
+    pub objects: Vec<ObjectChange>,
+    /// Why the cluster would refuse them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused: Option<Problem>,
+}
+
+/// The inventory, as documents that `apply` takes back. Needs the role operator: it has the settings of providers.
+#[utoipa::path(get, path = "/v1/export", params(Selection), responses((status = 200, body = Applying), (status = 404, body = Problem)))]
+pub(super) async fn export(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Query(Selection { only, sealed }): Query<Selection>,
+) -> Result<Json<Applying>, Problem> {
+    if caller.role < Role::Operator {
+        let error =
+            format!("{} is a {} and may not export or change the inventory", caller.name, caller.role);
+        return Err(Problem::new(Code::NotAllowed, error, "ask an operator"));
+    }
+    let only = only.filter(|only| !only.is_empty()).unwrap_or_else(|| KINDS.join(","));
+    let only: BTreeSet<String> = only.split(',').map(str::to_owned).collect();
+    let mut documents = state.store.read(|committed| current(committed, &only));
+    if let Some(missing) = only.difference(&names(&documents)).find(|it| !KINDS.contains(&it.as_str())) {
+        let hint = "`hactl export` lists all objects; select them by kind (provider, node, instance, policy) or KIND/NAME";
+        return Err(Problem::new(Code::NotThere, format!("there is no {}", missing.escape_debug()), hint));
+    }
+    if !sealed {
+        documents.nodes.iter_mut().for_each(hide_node);
+        documents.providers.iter_mut().for_each(hide_provider);
+    }
+    Ok(Json(Applying { documents }))
+}
+
+/// Describes providers, nodes, instances and policies: all of it or nothing.
+#[utoipa::path(post, path = "/v1/apply", params(Force), request_body = Applying, responses((status = 200, body = Described), (status = 400, body = Problem), (status = 409, body = Problem)))]
+pub(super) async fn apply(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Extension(lock): Extension<WriteLock>,
+    Query(force): Query<Force>,
+    Body(Applying { documents }): Body<Applying>,
+) -> Result<Json<Described>, Problem> {
+    let _held = lock.0.lock().await;
+    let prepared = Prepared::new(&state, documents).await?;
+    prepared.commit(&state, &caller, force).await
+}
+
+/// Applies documents if their objects are still as the caller read them.
+#[utoipa::path(post, path = "/v1/amend", params(Force), request_body = Amending, responses((status = 200, body = Described), (status = 400, body = Problem), (status = 409, body = Problem)))]
+pub(super) async fn amend(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Extension(lock): Extension<WriteLock>,
+    Query(force): Query<Force>,
+    Body(Amending { before, documents }): Body<Amending>,
+) -> Result<Json<Described>, Problem> {
+    let _held = lock.0.lock().await;
+    let names = names(&documents);
+    let prepared = Prepared::new(&state, documents).await?;
+    // Preparing may run fence agents, long enough for another member to have led meanwhile.
+    state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
+    let found = state.store.read(|committed| current(committed, &names));
+    let changed = diff::between(&before, &found).map_err(|error| not_compared(&error))?;
+    if !changed.is_empty() {
+        let changed = first_of(changed.into_keys(), NAMED_MAX).join(", ");
+        let error = format!("somebody else has just changed {changed}; your change was not made");
+        return Err(Problem::new(
+            Code::Rejected,
+            error,
+            "look at `hactl export`, then run the command again",
+        ));
+    }
+    prepared.commit(&state, &caller, force).await
+}
+
+/// Says what `apply` would do, and changes nothing.
+#[utoipa::path(post, path = "/v1/apply/dry-run", params(Force), request_body = Applying, responses((status = 200, body = DryRun), (status = 400, body = Problem)))]
+pub(super) async fn dry_run(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Query(force): Query<Force>,
+    Body(Applying { documents }): Body<Applying>,
+) -> Result<Json<DryRun>, Problem> {
+    let Prepared { objects, documents } = Prepared::new(&state, documents).await?;
+    let refused = match gated(&state, &caller, Command::Describe(Box::new(documents)), force).await {
+        Err(problem) => Some(problem),
+        Ok(command) => {
+            let copy = state.store.read(Clone::clone);
+            let tried = tokio::task::spawn_blocking(move || rejection(copy, command)).await;
+            let tried = tried.map_err(|error| Problem::broken(format!("try the documents: {error}")))?;
+            tried.as_ref().map(Problem::rejected)
+        }
+    };
+    Ok(Json(DryRun { objects, refused }))
+}
+
+/// Tries a command on a copy of the state.
+pub(super) fn rejection(mut copy: ClusterState, command: Command) -> Option<Rejected> {
+    let proposal = Proposal { at: clock::wall(), by: "dry run".to_owned(), command };
+    copy.apply(LogIndex(copy.applied.0 + 1), &proposal).err()
+}
+
+struct Prepared {
+    objects: Vec<ObjectChange>,
+    /// Sealed, and without what is unchanged.
+    documents: Documents,
+}
+
+impl Prepared {
+    async fn new(state: &ApiState, mut documents: Documents) -> Result<Prepared, Problem> {
+        // What is compared must be the newest state, or "unchanged" may be wrong.
+        state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
+        let (mut objects, old) = state.store.read(|committed| {
+            let objects = prepare(committed, &state.seal, &mut documents)?;
+            Ok::<_, Problem>((objects, current(committed, &names(&documents))))
+        })?;
+        let fits = Agents::new(state.seal.clone()).validate(&documents).await;
+        fits.map_err(|why| Problem::bad_request(why, "nothing was changed"))?;
+        let mut keys = diff::between(&old, &documents).map_err(|error| not_compared(&error))?;
+        for object in &mut objects {
+            object.keys = keys.remove(&object.object).unwrap_or_default();
+            // A document never moves an instance.
+            object.keys.retain(|change| change.key != "node" || change.old.is_none());
+        }
+        Ok(Prepared { objects, documents })
+    }
+
+    async fn commit(
+        self,
+        state: &ApiState,
+        caller: &Caller,
+        force: Force,
+    ) -> Result<Json<Described>, Problem> {
+        let Prepared { mut objects, documents } = self;
+        if documents == Documents::default() {
+            return Ok(Json(Described { objects, index: None }));
+        }
+        objects.iter_mut().filter(|it| it.change == Change::Created).for_each(|it| it.keys.clear());
+        let Json(committed) =
+            propose_gated(state, caller, Command::Describe(Box::new(documents)), force).await?;
+        Ok(Json(Described { objects, index: Some(committed.index) }))
+    }
+}
+
+fn not_compared(error: &serde_json::Error) -> Problem {
+    Problem::broken(format!("compare the documents: {error}"))
+}
+
+fn names(documents: &Documents) -> BTreeSet<String> {
+    super::compare::names(documents).collect()
+}
+
+/// The documents of these kinds and objects. An instance names the node that it runs on.
+fn current(state: &ClusterState, only: &BTreeSet<String>) -> Documents {
+    let wanted = |kind: &str, name: &str| only.contains(kind) || only.contains(&format!("{kind}/{name}"));
+    let providers = state.providers.values().filter(|it| wanted("provider", it.name.as_str()));
+    let nodes = state.nodes.values().filter(|it| wanted("node", it.node.name.as_str()));
+    let instances = state.instances.values().filter(|it| wanted("instance", it.instance.name.as_str()));
+    let policies = state.policies.iter().filter(|(name, _)| wanted("policy", name.as_str()));
+    Documents {
+        providers: providers.cloned().collect(),
+        nodes: nodes.map(|it| (*it.node).clone()).collect(),
+        instances: instances.map(|it| Instance { node: it.node.clone(), ..(*it.instance).clone() }).collect(),
+        policies: policies
+            .map(|(name, it)| PolicyDocument { name: name.clone(), policy: it.policy.clone() })
+            .collect(),
+    }
+}
+
+/// Seals the secrets, keeps what did not change out of the log, and says what will be done with each object.
+fn prepare(
+    state: &ClusterState,
+    seal: &Seal,
+    documents: &mut Documents,
+) -> Result<Vec<ObjectChange>, Problem> {
+    let bad = |why: String| Problem::bad_request(why, "nothing was changed");
+    if let Some(twice) = duplicate(documents) {
+        return Err(bad(format!("{twice} is described twice")));
+    }
+    for node in &mut documents.nodes {
+        let old = state.nodes.get(&node.name).map(|record| &*record.node);
+        seal.seal_node(node, old).map_err(|error| bad(error.to_string()))?;
+        super::fence_check::credentials_fit(seal, node, old).map_err(bad)?;
+    }
+    for provider in &mut documents.providers {
+        let old = state.providers.get(&provider.name);
+        seal.seal_provider(provider, old).map_err(|error| bad(error.to_string()))?;
+    }
+    for instance in &documents.instances {
+        let Some(record) = state.instances.get(&instance.name) else { continue };
+        if instance.node != record.node && instance.node != record.instance.node {
+            return Err(Problem::bad_request(
+                format!(
+                    "instance/{}: `node` says {}, but it is on {}",
+                    instance.name, instance.node, record.node
+                ),
+                format!(
+                    "`node` is only where it is at first; `hactl instance evacuate {}` moves it",
+                    instance.name
+                ),
+            ));
+        }
+    }
+    Ok(compare(state, documents))
+}
