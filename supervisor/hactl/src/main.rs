@@ -14,6 +14,7 @@ mod context;
 mod contexts;
 mod drill;
 mod feed;
+mod inventory;
 mod live;
 mod member;
 mod node_check;

@@ -14,6 +14,7 @@ mod program;
 mod shelf;
 mod real {
     mod completion;
+    mod inventory;
     mod members;
     mod openstack;
     mod policy;
