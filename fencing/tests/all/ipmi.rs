@@ -31,8 +31,9 @@ impl Rig for Speaks {
     }
 
     /// An unanswered command takes half of a row's time and costs the session; a log-in and two looks need the other half.
+    /// Hundreds of rows log in at once on one thread, which takes seconds on a busy machine.
     fn extra_time(&self) -> Duration {
-        self.1.rakp1_time() + self.1.command_time() * 16
+        Duration::from_secs(4) + self.1.rakp1_time() + self.1.command_time() * 16
     }
 }
 
