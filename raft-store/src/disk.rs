@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use tokio::sync::{mpsc, oneshot};
 
 /// Big-endian index to sealed [`LogEntry`]; big-endian, so that key order is log order.
@@ -92,6 +92,11 @@ enum Write {
 /// with the next write, or when the store is closed.
 type Hint = Arc<Mutex<Option<Vec<u8>>>>;
 
+fn take(hint: &Hint) -> Option<Write> {
+    let record = hint.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+    Some(Write::Meta { key: COMMITTED, record })
+}
+
 struct Queued {
     write: Write,
     done: oneshot::Sender<Result<(), DiskError>>,
@@ -104,6 +109,7 @@ pub(crate) struct Disk {
     db: Arc<RwLock<Option<Database>>>,
     queue: Mutex<Option<mpsc::UnboundedSender<Queued>>>,
     committed: Hint,
+    failed: Arc<OnceLock<DiskError>>,
     pub(crate) workers: Workers,
     writer: Mutex<Option<std::thread::JoinHandle<()>>>,
 }
@@ -162,8 +168,13 @@ impl Disk {
     fn start(db: Database, workers: Workers) -> Result<(Disk, Identity), DiskError> {
         let db = Arc::new(RwLock::new(Some(db)));
         let (queue, waiting) = mpsc::unbounded_channel();
-        let committed = Hint::default();
-        let writer = Writer { db: Arc::clone(&db), waiting, committed: Arc::clone(&committed), failed: None };
+        let (committed, failed) = (Hint::default(), Arc::default());
+        let writer = Writer {
+            db: Arc::clone(&db),
+            waiting,
+            committed: Arc::clone(&committed),
+            failed: Arc::clone(&failed),
+        };
         let thread = match &workers {
             Workers::Threads => {
                 let named = std::thread::Builder::new().name("raft-store".to_owned());
@@ -176,8 +187,14 @@ impl Disk {
                 None
             }
         };
-        let disk =
-            Disk { db, queue: Mutex::new(Some(queue)), committed, workers, writer: Mutex::new(thread) };
+        let disk = Disk {
+            db,
+            queue: Mutex::new(Some(queue)),
+            committed,
+            failed,
+            workers,
+            writer: Mutex::new(thread),
+        };
         let identity = disk
             .meta::<Identity>(IDENTITY)?
             .ok_or_else(|| DiskError::Inconsistent("it does not say whose store it is".to_owned()))?;
@@ -197,6 +214,10 @@ impl Disk {
         let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
         if writer.is_some_and(|writer| writer.join().is_err()) {
             tracing::error!("the thread that writes the store panicked");
+        } else if let (Some(hint), None) = (take(&self.committed), self.failed.get())
+            && let Err(error) = commit(&self.db, vec![hint])
+        {
+            tracing::warn!(error = &error as &dyn std::error::Error, "write the committed position");
         }
         drop(self.db.write().unwrap_or_else(PoisonError::into_inner).take());
     }
@@ -456,7 +477,7 @@ struct Writer {
     db: Arc<RwLock<Option<Database>>>,
     waiting: mpsc::UnboundedReceiver<Queued>,
     committed: Hint,
-    failed: Option<DiskError>,
+    failed: Arc<OnceLock<DiskError>>,
 }
 
 impl Writer {
@@ -464,16 +485,6 @@ impl Writer {
         while let Some(first) = self.waiting.blocking_recv() {
             self.write(first);
         }
-        if let (Some(hint), None) = (self.hint(), &self.failed)
-            && let Err(error) = commit(&self.db, vec![hint])
-        {
-            tracing::warn!(error = &error as &dyn std::error::Error, "write the committed position");
-        }
-    }
-
-    fn hint(&self) -> Option<Write> {
-        let record = self.committed.lock().unwrap_or_else(PoisonError::into_inner).take()?;
-        Some(Write::Meta { key: COMMITTED, record })
     }
 
     async fn run_at_the_pace_of(mut self, medium: Arc<dyn Medium>) {
@@ -486,17 +497,18 @@ impl Writer {
     /// One transaction for `first` and everything else that waits by now; then the answers.
     fn write(&mut self, first: Queued) {
         // Taken first, so that it never overtakes a write that was queued before it.
-        let hint = self.hint();
+        let hint = take(&self.committed);
         let waiting = std::iter::from_fn(|| self.waiting.try_recv().ok());
         let queued = std::iter::once(first).chain(waiting.take(BATCH_MAX - 1));
         let (writes, done): (Vec<_>, Vec<_>) = queued.map(|one| (one.write, one.done)).unzip();
-        let result = match &self.failed {
+        let result = match self.failed.get() {
             None => commit(&self.db, writes.into_iter().chain(hint).collect()),
             Some(error) => Err(DiskError::Stopped(error.to_string())),
         };
-        if let (Err(error), None) = (&result, &self.failed) {
+        if let Err(error) = &result
+            && self.failed.set(error.clone()).is_ok()
+        {
             tracing::error!(error = error as &dyn std::error::Error, "write to the store; this member stops");
-            self.failed = Some(error.clone());
         }
         for done in done {
             // Whoever asked may have been cancelled; the write is on disk all the same.
