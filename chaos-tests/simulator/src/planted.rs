@@ -300,6 +300,8 @@ fn compile(workspace: &Path, tree: &Path) -> Result<PathBuf, Broken> {
         "--features",
         "simulator/sim",
     ]);
+    // The bugs are not linted.
+    cargo.env("RUSTC_WORKSPACE_WRAPPER", "");
     cargo.args(["--bin", "chaos", "--target-dir"]).arg(&target).arg("--profile").arg(profile);
     let output = cargo.output().map_err(doing("start cargo"))?;
     match output.status.success() {
