@@ -67,6 +67,25 @@ impl ClusterState {
     /// # Errors
     /// [`Rejected`] if the command does not fit the state; then only `applied` has changed.
     pub fn apply(&mut self, index: LogIndex, proposal: &Proposal) -> Result<Applied, Rejected> {
+        let applied = self.apply_unsettled(index, proposal);
+        self.settle();
+        applied
+    }
+
+    /// Brings the indexes up to date. Returns the nodes that were written to, or whose instance or plan was.
+    pub(crate) fn settle(&mut self) -> BTreeSet<NodeId> {
+        let (mut nodes, instances, plans) =
+            (self.nodes.settle(), self.instances.settle(), self.plans.settle());
+        nodes.extend(instances.iter().filter_map(|name| Some(self.instances.get(name)?.node.clone())));
+        nodes.extend(plans.iter().filter_map(|id| self.plans.get(id)).flat_map(Plan::nodes).cloned());
+        nodes
+    }
+
+    pub(crate) fn apply_unsettled(
+        &mut self,
+        index: LogIndex,
+        proposal: &Proposal,
+    ) -> Result<Applied, Rejected> {
         self.applied = index;
         let needs = proposal.command.needs();
         if needs > self.level {
@@ -86,6 +105,15 @@ impl ClusterState {
                 story.events = next.describe(story.index, story.at, by, documents)?;
                 story.tell_protection(self, &next);
                 *self = next;
+            }
+            Command::Piece { after, documents, last } => {
+                let mut staged = self.staged_with(*after, (story.index, documents.clone()))?;
+                if *last {
+                    let mut all = Documents::default();
+                    staged.drain(..).for_each(|(_, piece)| all.append(Documents::clone(&piece)));
+                    self.obey(story, by, &Command::Describe(Box::new(all)))?;
+                }
+                self.staged = staged;
             }
             Command::Delete { what, reason } => self.delete(story, what, Order::new(by, reason, story.at))?,
             Command::Forced { order, gaps } => {
@@ -125,6 +153,7 @@ impl ClusterState {
             Command::Arm { reason } => self.arm(story, by, true, reason, None),
             Command::Disarm { reason, until } => self.arm(story, by, false, reason, *until),
             Command::TookOver { member, boot } => {
+                self.staged.clear();
                 let epoch = LeaderEpoch(story.index.0);
                 self.leadership = Some(Leadership { epoch, member: *member, boot: *boot });
                 story.tell(&[format!("member/{member}")], format!("{member} leads as {epoch}"));
@@ -159,6 +188,7 @@ impl ClusterState {
                 story.tell(&[], format!("cluster level raised to {level}: every member supports it"));
             }
             Step::Raise { .. } => {}
+            Step::Batch(steps) => self.batch(story, leader, steps)?,
             Step::Judge { node, verdict, evidence } => self.judge(story, node, verdict, evidence)?,
             Step::Withhold { node, why } => {
                 self.node_mut(node)?.withheld = Some(why.clone());
@@ -223,6 +253,17 @@ impl ClusterState {
                 }
             }
         }
+        Ok(())
+    }
+
+    fn batch(&mut self, story: &mut Story, leader: LeaderEpoch, steps: &[Step]) -> Result<(), Rejected> {
+        if steps.iter().any(|step| step.topic().is_none()) {
+            let why = "one of its steps needs an entry of its own".to_owned();
+            return Err(Rejected::BadValue { what: "the batch".to_owned(), why });
+        }
+        let mut next = self.clone();
+        steps.iter().try_for_each(|step| next.lead(story, leader, step))?;
+        *self = next;
         Ok(())
     }
 

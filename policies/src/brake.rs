@@ -3,13 +3,14 @@
 use crate::memory::Memory;
 use crate::plan::{Cause, Gate, Phase, Verdict};
 use crate::policy::Brakes;
+use crate::records::Record;
 use crate::sights::Sights;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use crate::waiting::Waiting;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
 
-/// What the gates count, for the whole cluster: a pass over all nodes and plans, taken once for all decisions of a moment.
+/// What the gates count, for the whole cluster, taken once for all decisions of a moment.
 pub(crate) struct Standing<'a> {
     state: &'a ClusterState,
     /// Nodes that count as failed: in the cluster and in each failure domain.
@@ -23,9 +24,22 @@ pub(crate) struct Standing<'a> {
 }
 
 impl<'a> Standing<'a> {
+    /// Only a restless or silent node can count as failed.
     pub(crate) fn take(state: &'a ClusterState, memory: &Memory, sights: &Sights, now: Mono) -> Self {
+        let silent = sights.fallen_silent.iter().filter_map(|node| state.nodes.get(node));
+        let nodes = state.nodes.restless().chain(silent.filter(|record| !record.is_restless()));
+        Standing::among(nodes, state, memory, sights, now)
+    }
+
+    pub(crate) fn among(
+        nodes: impl Iterator<Item = &'a NodeRecord>,
+        state: &'a ClusterState,
+        memory: &Memory,
+        sights: &Sights,
+        now: Mono,
+    ) -> Self {
         let counts = |record: &&NodeRecord| counts_as_failed(state, record, memory, sights, now);
-        let failed: Vec<&NodeRecord> = state.nodes.values().filter(counts).collect();
+        let failed: Vec<&NodeRecord> = nodes.filter(counts).collect();
         let mut failed_in: BTreeMap<(&str, &str), u32> = BTreeMap::new();
         for (kind, name) in failed.iter().flat_map(|record| &record.node.domains) {
             *failed_in.entry((kind, name)).or_default() += 1;
@@ -112,7 +126,7 @@ fn settles(state: &ClusterState, memory: &Memory, now: Mono) -> bool {
     let held = |record: &NodeRecord| {
         matches!(record.withheld, Some(Waiting::Hold { .. } | Waiting::HoldSettles { .. }))
     };
-    let since = memory.held.or_else(|| state.nodes.values().any(held).then_some(memory.took_over));
+    let since = memory.held.or_else(|| state.nodes.restless().any(held).then_some(memory.took_over));
     since.is_some_and(|since| now.since(since) < HOLD_SETTLES)
 }
 

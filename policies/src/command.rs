@@ -5,6 +5,7 @@ use crate::plan::{Decision, Evidence, Phase, Verdict};
 use crate::policy::{Acting, Backups, BadPolicy, Brakes, Detection, Fencing, Policy, Spares, Takeover};
 use crate::waiting::Waiting;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 use vocabulary::words::*;
 use vocabulary::{Action, Capabilities, FenceDevice, Instance, Level, Node, Outcome, Provider, Wiring};
 
@@ -87,6 +88,13 @@ pub enum Command {
     Note { text: String },
     /// `hactl apply`: describe providers, nodes, instances, policies. All or nothing.
     Describe(Box<Documents>),
+    /// The same for documents that need several entries. Nothing is in force before the `last`.
+    Piece {
+        /// The entry of the piece before it. `None` drops what is staged and begins again.
+        after: Option<LogIndex>,
+        documents: Arc<Documents>,
+        last: bool,
+    },
     /// `hactl policy set`.
     SetPolicy {
         /// Which policy; created if new.
@@ -232,6 +240,8 @@ pub enum Step {
     Raise {
         level: Level,
     },
+    /// Steps that each have a [`Step::topic`], in one entry. All are applied, or none.
+    Batch(Vec<Step>),
     /// The cluster's belief about a node has changed.
     Judge {
         node: NodeId,
@@ -353,6 +363,7 @@ impl Command {
     pub(crate) fn can_be_forced(&self) -> bool {
         match self {
             Command::Describe(_)
+            | Command::Piece { .. }
             | Command::SetPolicy { .. }
             | Command::DeletePolicy { .. }
             | Command::Delete { .. }
@@ -376,10 +387,31 @@ impl Command {
             | Command::Lead { .. } => false,
         }
     }
+}
 
-    pub(crate) fn judges(&self) -> Option<&NodeId> {
-        let Command::Lead { step: Step::Judge { node, .. }, .. } = self else { return None };
-        Some(node)
+/// What a step records about a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Topic {
+    Verdict,
+    Refusal,
+    Hardware,
+}
+
+impl Step {
+    /// `Some` for steps that only record something about a node. There can be one for every node at once, so they may share an entry.
+    pub fn topic(&self) -> Option<(Topic, &NodeId)> {
+        #[expect(clippy::wildcard_enum_match_arm, reason = "an entry of its own is right for any step")]
+        match self {
+            Step::Judge { node, .. } => Some((Topic::Verdict, node)),
+            Step::Withhold { node, .. } => Some((Topic::Refusal, node)),
+            Step::Discover { node, .. } => Some((Topic::Hardware, node)),
+            _ => None,
+        }
+    }
+
+    /// The steps of a batch, or this step alone.
+    pub fn each(&self) -> &[Step] {
+        if let Step::Batch(steps) = self { steps } else { std::slice::from_ref(self) }
     }
 }
 

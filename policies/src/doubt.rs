@@ -6,7 +6,8 @@
 
 use crate::plan::Verdict;
 use crate::waiting::DOUBT_SETTLES;
-use vocabulary::{Mono, SelfDoubt};
+use std::collections::BTreeMap;
+use vocabulary::{Mono, NodeId, SelfDoubt};
 
 /// A member doubts itself when more than half of its nodes, and at least this many, are silent for it. Lower: two
 /// nodes that die together make a small cluster doubt itself. Higher: a member that lost its network reports deaths.
@@ -57,6 +58,33 @@ impl Tally {
             Witness::SpareSilent => &mut self.spare_silent,
             Witness::Failed => &mut self.failed,
         }
+    }
+}
+
+/// The tally, kept node by node.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Witnesses {
+    nodes: BTreeMap<NodeId, Witness>,
+    tally: Tally,
+}
+
+impl Witnesses {
+    pub(crate) fn set(&mut self, node: &NodeId, witness: Option<Witness>) {
+        if let Some(old) = self.nodes.remove(node) {
+            *self.tally.of(old) -= 1;
+        }
+        if let Some(new) = witness {
+            self.nodes.insert(node.clone(), new);
+            *self.tally.of(new) += 1;
+        }
+    }
+
+    pub(crate) fn of(&self, node: &NodeId) -> Option<Witness> {
+        self.nodes.get(node).copied()
+    }
+
+    pub(crate) fn tally(&self) -> Tally {
+        self.tally
     }
 }
 

@@ -1,29 +1,31 @@
 //! The seam between brain and body: an input in, outputs out. One per member; only the leader's proposes and acts.
 //! Owns the member's copy of the committed state and everything it believes. Never does anything itself.
 
+mod audit;
+mod lead;
 mod learn;
 mod outlets;
+mod report;
 
 use crate::command::{Command, Object, Proposal, Step};
-use crate::doubt::{MassSilence, Tally};
+use crate::doubt::{MassSilence, Witnesses};
 use crate::fence_readiness::{FenceChecks, FenceReadiness};
-use crate::judge::{is_settled, judge, without_probe_after};
+use crate::judge::{Judgement, without_probe_after};
 use crate::memory::Memory;
+use crate::pace::pause_after;
 use crate::plan::{Phase, Verdict};
 use crate::planner::{Desk, Wishes, plan};
-use crate::proposals::Proposals;
+use crate::proposals::{Proposals, topics};
 use crate::readiness::{Checked, Checks};
+use crate::schedule::Schedule;
 use crate::sights::Sights;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use crate::waiting::{Subject, Waiting};
 use crate::watch::{Change, Limits};
 use crate::wiring::rounds::Rounds;
-use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
-use vocabulary::{
-    Capabilities, Check, DeviceCheck, Effect, Finding, Level, Outcome, Power, Report, Seen, Stamp,
-};
+use vocabulary::{Capabilities, Check, DeviceCheck, Effect, Finding, Level, Outcome, Power, Report, Seen};
 
 /// How often each member reports, even if nothing changed: a third of the age at which a report counts no longer.
 pub const REPORT_EVERY: Millis = Millis(1000);
@@ -90,6 +92,14 @@ pub enum Input {
         /// Where it stands in the log, if it got there: the matter is open until that entry was applied here.
         index: Option<LogIndex>,
     },
+}
+
+impl Input {
+    /// True for what moves a failover or an order on. The brakes and the operators limit how often that happens.
+    fn is_urgent(&self) -> bool {
+        matches!(self, Input::Applied { proposal, .. } if topics(&proposal.command).next().is_none())
+            || matches!(self, Input::Ended { .. } | Input::Installed(_) | Input::Leader { .. })
+    }
 }
 
 /// What the brain wants of the body.
@@ -160,13 +170,16 @@ pub struct Engine {
     leads: Option<LeaderEpoch>,
     memory: Memory,
     sights: Sights,
-    /// `None` after the state or the watch table has changed.
-    tally: Option<Tally>,
+    sent: report::Sent,
+    witnesses: Witnesses,
     mass_silence: MassSilence,
     watched: BTreeMap<NodeId, Watched>,
     proposals: Proposals,
     outlets: Rounds,
-    power_due: BTreeMap<NodeId, Mono>,
+    polls: Schedule,
+    /// After a pass with much work, observations wait until then (`pace.rs`).
+    next_pass: Mono,
+    audit: audit::Audit,
     waiting: BTreeMap<Subject, Vec<Waiting>>,
 }
 
@@ -183,12 +196,15 @@ impl Engine {
             leads: None,
             memory: Memory::default(),
             sights: Sights::default(),
-            tally: None,
+            sent: report::Sent::default(),
+            witnesses: Witnesses::default(),
             mass_silence: MassSilence::default(),
             watched: BTreeMap::new(),
             proposals: Proposals::default(),
             outlets: Rounds::default(),
-            power_due: BTreeMap::new(),
+            polls: Schedule::default(),
+            next_pass: Mono(0),
+            audit: audit::Audit::default(),
             waiting: BTreeMap::new(),
         }
     }
@@ -206,13 +222,17 @@ impl Engine {
     /// Takes one input and says what to do. The only entrance.
     pub fn handle(&mut self, now: Now, input: Input) -> Vec<Output> {
         let mut outputs = vec![];
-        if matches!(input, Input::Applied { .. } | Input::Installed(_) | Input::Changed { .. }) {
-            self.tally = None;
-        }
+        let is_urgent = input.is_urgent();
         self.take(now, input, &mut outputs);
         self.report(now.mono, &mut outputs);
-        self.tend_outlets(now, &mut outputs);
-        self.lead(now, &mut outputs);
+        let passes = is_urgent || now.mono >= self.next_pass;
+        if passes {
+            self.tend_outlets(now, &mut outputs);
+        }
+        self.lead(now, passes, &mut outputs);
+        if passes {
+            self.audit(now, &mut outputs);
+        }
         outputs
     }
 
@@ -234,11 +254,13 @@ impl Engine {
                     self.waiting.clear();
                 }
                 self.proposals.forget();
+                self.follow_all(now, outputs);
             }
             Input::Voters(voters) => {
                 self.memory.voters = voters.into_iter().collect();
                 let voters = &self.memory.voters;
-                self.memory.reports.retain(|member, _| voters.contains(member));
+                self.memory.reports.retain(|member, _| voters.contains(member) || *member == self.me);
+                self.memory.missed.retain(|member| voters.contains(member));
                 self.memory.heard.retain(|member, _| voters.contains(member));
             }
             Input::Supported(level) => self.memory.supported = level,
@@ -248,6 +270,7 @@ impl Engine {
                 if self.sights.change(&node, &change, has_probe, now) {
                     self.ask(node.clone(), now, outputs);
                 }
+                self.witnesses.set(&node, self.witness(&node));
                 if self.sights.heard_in(&node).is_none() && self.leads().is_some() {
                     self.read_power(&node, now, outputs);
                 }
@@ -280,6 +303,9 @@ impl Engine {
             }
             Input::Report(report) => {
                 if self.memory.voters.contains(&report.member) && report.member != self.me {
+                    if report.series.missed.contains(&self.me) {
+                        self.sent.want_whole();
+                    }
                     self.memory.take_report(report, self.me, self.boot, now);
                 }
             }
@@ -304,7 +330,7 @@ impl Engine {
     fn read_power(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
         if let Some(record) = self.state.nodes.get(node).filter(|record| is_polled(record)) {
             let pause = if record.must_stay_off() { POWER_POLL_UNISOLATED } else { POWER_POLL };
-            self.power_due.insert(node.clone(), now + pause);
+            self.polls.set(node, Some(now + pause));
             outputs.push(Output::ReadPower { node: node.clone() });
         }
     }
@@ -333,165 +359,6 @@ impl Engine {
         if let Some(intent) = self.state.any_intent(token) {
             self.memory.take_power(intent.action.node().clone(), Some(power), Millis(0), now);
         }
-    }
-
-    /// Sends our report when it says something new, and once in a while.
-    fn report(&mut self, now: Mono, outputs: &mut Vec<Output>) {
-        let state = &self.state;
-        let tally = *self.tally.get_or_insert_with(|| {
-            let watched = self.watched.keys().filter_map(|name| state.nodes.get(name));
-            self.sights.tally(
-                watched.filter(|record| is_expected_alive(state, record) && record.maintenance.is_none()),
-            )
-        });
-        let doubt = self.mass_silence.doubt(tally, now);
-        let says_the_same = |last: &Report| {
-            last.doubt == doubt
-                && self.sights.all(now).eq(last.sights.iter().map(|(node, sight)| (node, sight.clone())))
-        };
-        let last = self.memory.reports.get(&self.me);
-        if last.is_some_and(|(last, at)| says_the_same(last) && now.since(*at) < REPORT_EVERY) {
-            return;
-        }
-        let report = Report {
-            member: self.me,
-            written: Stamp { boot: self.boot, moment: now.0 },
-            heard: self.memory.heard.clone(),
-            domain: self.domain.clone(),
-            doubt,
-            sights: self.sights.all(now).map(|(node, sight)| (node.clone(), sight)).collect(),
-            probe_faults: self.sights.probe_faults.clone(),
-        };
-        self.memory.reports.insert(self.me, (report.clone(), now));
-        outputs.push(Output::Broadcast(report));
-    }
-
-    /// A leader's work: judge, plan, propose, act.
-    fn lead(&mut self, Now { mono: now, wall }: Now, outputs: &mut Vec<Output>) {
-        // Without the list of voters no majority can be told.
-        if self.leader != Some(self.me) || self.memory.voters.is_empty() {
-            return;
-        }
-        let Some(leader) = self.leads else {
-            let command = Command::TookOver { member: self.me, boot: self.boot };
-            return self.propose(command, outputs);
-        };
-        if self.memory.supported > self.state.level {
-            self.propose(
-                Command::Lead { leader, step: Step::Raise { level: self.memory.supported } },
-                outputs,
-            );
-        }
-        self.poll_power(now, outputs);
-        outputs.extend(self.memory.checks.due(now).into_iter().map(Output::Check));
-        let fences = self.memory.fences.due(&self.state, now).into_iter();
-        outputs.extend(fences.map(|(node, by_operator)| Output::CheckFence { node, by_operator }));
-        let mut waiting = BTreeMap::new();
-        let judged = self.judge_all(leader, now, &mut waiting);
-        let rejudged = judged.iter().filter_map(Command::judges).cloned().collect();
-        for command in judged {
-            self.propose(command, outputs);
-        }
-        for (token, outcome) in self.memory.in_flight.clone() {
-            if let Some(outcome) = outcome {
-                let outcome = self.state.recordable(token, outcome);
-                self.propose(Command::Lead { leader, step: Step::Resolve { token, outcome } }, outputs);
-            }
-        }
-        for step in lapsed(&self.state, wall) {
-            self.propose(Command::Lead { leader, step }, outputs);
-        }
-        for step in self.memory.news_of_hardware(&self.state, now) {
-            self.propose(Command::Lead { leader, step }, outputs);
-        }
-        let Wishes { commands, effects, waiting: planned } =
-            plan(&self.desk(leader, rejudged, Now { mono: now, wall }));
-        let holds = |why: &Waiting| matches!(why, Waiting::Hold { .. });
-        if planned.values().flatten().any(holds) {
-            self.memory.held = Some(now);
-        }
-        for (subject, why) in self.memory.checks.reasons(&self.state, now) {
-            waiting.entry(subject.clone()).or_default().push(why.clone());
-        }
-        let trouble = |check: &Check| self.memory.checks.trouble(check, now);
-        for (subject, why) in self.memory.fences.reasons(&self.state, &trouble) {
-            waiting.entry(subject).or_default().push(why);
-        }
-        for (subject, reasons) in planned {
-            waiting.entry(subject).or_insert_with(Vec::new).extend(reasons);
-        }
-        self.waiting = waiting;
-        for command in commands {
-            self.propose(command, outputs);
-        }
-        for (effect, limit) in effects {
-            self.memory.in_flight.insert(effect.token, None);
-            outputs.push(Output::Execute { effect, limit });
-        }
-    }
-
-    fn desk(
-        &self,
-        leader: LeaderEpoch,
-        rejudged: BTreeSet<NodeId>,
-        Now { mono: now, wall }: Now,
-    ) -> Desk<'_> {
-        let (state, memory, sights) = (&self.state, &self.memory, &self.sights);
-        let (standing, candidates) = (OnceCell::new(), OnceCell::new());
-        Desk { state, memory, sights, rejudged, leader, now, wall, standing, candidates }
-    }
-
-    fn poll_power(&mut self, now: Mono, outputs: &mut Vec<Output>) {
-        let is_due = |node: &NodeId| self.power_due.get(node).is_none_or(|due| now >= *due);
-        let nodes = self.state.nodes.iter().filter(|(node, record)| is_polled(record) && is_due(node));
-        let nodes: Vec<NodeId> = nodes.map(|(node, _)| node.clone()).collect();
-        for node in nodes {
-            self.read_power(&node, now, outputs);
-        }
-    }
-
-    fn judge_all(
-        &mut self,
-        leader: LeaderEpoch,
-        now: Mono,
-        waiting: &mut BTreeMap<Subject, Vec<Waiting>>,
-    ) -> Vec<Command> {
-        self.memory.refresh(now);
-        let mut commands = vec![];
-        for (name, record) in &self.state.nodes {
-            // A drill starts and stops it on purpose.
-            if record.drilling().is_some() {
-                continue;
-            }
-            // A spare that was never seen alive is expected to be off; it can only become healthy.
-            let may_be_off = record.state == NodeState::Spare && record.verdict == Verdict::Unknown;
-            if !may_be_off && !is_expected_alive(&self.state, record) {
-                continue;
-            }
-            if !self.watched.contains_key(name) {
-                if !may_be_off {
-                    waiting.entry(Subject::Node(name.clone())).or_default().push(Waiting::NeverHeard);
-                }
-                continue;
-            }
-            if is_settled(record, may_be_off, &self.memory) {
-                continue;
-            }
-            let Some((_, policy)) = self.state.policy_of_node(name) else { continue };
-            let judgement = judge(record, &policy.policy.detection, &self.memory, now);
-            if may_be_off && judgement.verdict != Some(Verdict::Healthy) {
-                continue;
-            }
-            judgement.remember_gray(name, &mut self.memory, now);
-            if let Some(why) = judgement.waiting {
-                waiting.entry(Subject::Node(name.clone())).or_default().push(why);
-            }
-            if let Some(verdict) = judgement.verdict {
-                let (node, evidence) = (name.clone(), judgement.evidence);
-                commands.push(Command::Lead { leader, step: Step::Judge { node, verdict, evidence } });
-            }
-        }
-        commands
     }
 
     /// Proposes a command unless the same one, or one about the same thing, is on its way.
@@ -549,7 +416,8 @@ impl Engine {
 
     /// What it would judge now, if it led.
     pub(crate) fn judge_now(&mut self, now: Mono) -> Vec<Command> {
-        self.judge_all(self.leads.unwrap_or_default(), now, &mut BTreeMap::new())
+        self.memory.unjudged = self.state.nodes.keys().cloned().collect();
+        self.judge_news(self.leads.unwrap_or_default(), now, &mut BTreeMap::new())
     }
 
     /// What it would plan now, if it led.
@@ -565,17 +433,6 @@ impl Engine {
 /// Outlets are read at their own pace (`outlets.rs`), which is too slow where only power keeps a node from writing.
 fn is_polled(record: &NodeRecord) -> bool {
     record.node.fencing.first().is_some_and(|device| !device.is_agent() || record.must_stay_off())
-}
-
-/// Orders whose time is over, by this clock. It is the wall clock, for people mean six o'clock: one that is wrong by an hour
-/// arms the cluster an hour early or late.
-fn lapsed(state: &ClusterState, now: Wall) -> Vec<Step> {
-    let armed =
-        (!state.armed.armed && state.armed.order.has_lapsed(now)).then_some(Step::Lapse { node: None });
-    let over = |record: &&NodeRecord| record.maintenance.as_ref().is_some_and(|order| order.has_lapsed(now));
-    let nodes =
-        state.nodes.values().filter(over).map(|record| Step::Lapse { node: Some(record.node.name.clone()) });
-    armed.into_iter().chain(nodes).collect()
 }
 
 /// True for a node whose silence means something: it carries an instance, and no plan has begun to cut it off or is
@@ -629,7 +486,7 @@ mod tests {
         let mut read = |at, took, power| {
             let input = Input::PowerRead { node: n1.clone(), power: Some(power), took: Millis(took) };
             engine.handle(Now { mono: Mono(at), ..Now::default() }, input);
-            engine.memory.refresh(Mono(at));
+            engine.memory.judged_at = Mono(at);
             (engine.power_reading(&n1).unwrap().0.unwrap(), engine.memory.power(&n1))
         };
         assert_eq!(read(10_000, 2001, Power::Off), (Power::Off, None));

@@ -4,6 +4,7 @@
 
 mod speed;
 
+use crate::pace::pause_after;
 use crate::policy::After;
 use crate::readiness::{REASONS_MAX, Trouble, isolated, spread};
 use crate::state::ClusterState;
@@ -192,6 +193,7 @@ impl FenceChecks {
     }
 
     pub(crate) fn answered(&mut self, node: &NodeId, levels: Vec<DeviceCheck>, now: Mono) {
+        let compare_at = now + COMPARE_EVERY + pause_after(self.nodes.len() * 5);
         let (true, Some(entry)) = (self.in_flight.remove(node), self.nodes.get_mut(node)) else { return };
         match entry.turn {
             // It began before the description changed, or before the operator asked.
@@ -200,7 +202,7 @@ impl FenceChecks {
             Turn::Answered | Turn::Done => {}
         }
         if entry.turn == Turn::Answered || entry.answer.0 != levels {
-            self.compare_at.get_or_insert(now + COMPARE_EVERY);
+            self.compare_at.get_or_insert(compare_at);
         }
         let is_fine = levels.iter().all(|level| level.findings.is_empty());
         // Fence agents keep no pause after a wrong password, for they cannot tell one. So only one check comes early.

@@ -115,7 +115,8 @@ fn carry_over(state: &mut ClusterState, drained: &NodeId, before: &Coverage) {
 
 /// What is described anew was not heard yet, which is no lasting gap: it is taken for what it was before, or for healthy.
 fn presume_heard(state: &mut ClusterState, before: &ClusterState) {
-    for (name, record) in &mut state.nodes {
+    for record in state.nodes.values_mut() {
+        let name = &record.node.name;
         let is_active = matches!(record.state, NodeState::Active { .. });
         if record.verdict == Verdict::Unknown && is_active {
             let known = before.nodes.get(name).map(|known| &known.verdict);
@@ -123,6 +124,7 @@ fn presume_heard(state: &mut ClusterState, before: &ClusterState) {
             record.verdict = known.cloned().unwrap_or(Verdict::Healthy);
         }
     }
+    state.settle();
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::state::NodeRecord;
 use crate::waiting::Waiting;
 use std::collections::BTreeSet;
 use vocabulary::words::*;
-use vocabulary::{LastGasp, Meaning, Power, ProbeFault, Sight};
+use vocabulary::{LastGasp, Meaning, Power, ProbeFault, Report, Sight};
 
 /// True if the node shows a sign of life that `counts`, and too few members see none for them to judge it failed: it
 /// would otherwise be given up at the moment in which it has begun to serve. Hearing is evidence even to a member that
@@ -31,7 +31,7 @@ pub(crate) fn is_alive_for_enough(
 }
 
 /// What follows from the members' sights of one node.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Judgement {
     /// The new verdict; `None`: the old one stands.
     pub(crate) verdict: Option<Verdict>,
@@ -77,20 +77,20 @@ fn why_unclear(record: &NodeRecord, rules: &Detection, memory: &Memory, now: Mon
     }
 }
 
-/// True for the usual cases, in which [`judge`] would gather evidence and change nothing: a healthy node that every member hears, and a
-/// spare that `may_be_off` and that none hears.
-pub(crate) fn is_settled(record: &NodeRecord, may_be_off: bool, memory: &Memory) -> bool {
+/// True for the usual cases, in which [`judge`] changes nothing however much time passes: a healthy node that every member hears
+/// who does not doubt itself, and a spare that may be off and that none hears.
+pub(crate) fn is_settled(record: &NodeRecord, memory: &Memory, now: Mono) -> bool {
     let node = &record.node.name;
-    let lives = |sight: &Sight| sight.meaning(true) == Meaning::Lives;
-    let mut heard = memory.reports.values().map(|(report, _)| report.sights.get(node).is_some_and(lives));
-    match may_be_off {
-        true => !heard.any(|heard| heard),
-        false => {
-            record.verdict == Verdict::Healthy
-                && heard.all(|heard| heard)
-                && !memory.gray_since.contains_key(node)
-        }
+    let hears =
+        |report: &Report| report.sights.get(node).is_some_and(|it| it.meaning(true) == Meaning::Lives);
+    let is_heard = memory.fresh_reports(now).any(hears);
+    if record.may_be_off() {
+        return !is_heard;
     }
+    record.verdict == Verdict::Healthy
+        && is_heard
+        && memory.fresh_reports(now).all(|report| report.doubt.is_some() || hears(report))
+        && !memory.gray_since.contains_key(node)
 }
 
 /// Judges one node that is expected to be alive.
@@ -127,10 +127,6 @@ pub(crate) fn judge(record: &NodeRecord, rules: &Detection, memory: &Memory, now
         let mut meaning = sight.meaning(known);
         // Written before the node began to live as it does now, or too soon after.
         if meaning == Meaning::Dead && *at < counts_from {
-            meaning = Meaning::Unclear;
-        }
-        // A server described before its agent runs answers probes. Held to be gray, it would be fenced while healthy.
-        if !known && matches!(sight, Sight::Silent { never: true, .. }) {
             meaning = Meaning::Unclear;
         }
         match meaning {

@@ -19,7 +19,7 @@ impl Command {
             Command::Forced { order, .. } => order.needs(),
             Command::Lead { step, .. } => step.needs(),
             Command::SetPolicy { policy, .. } => policy.needs(),
-            Command::Drill { .. } => Level::PROOFS,
+            Command::Drill { .. } | Command::Piece { .. } => Level::PROOFS,
             Command::Note { .. }
             | Command::DeletePolicy { .. }
             | Command::Delete { .. }
@@ -52,6 +52,7 @@ impl Step {
     fn needs(&self) -> Level {
         match self {
             Step::Resolve { outcome: Outcome::Done(Seen::Asked(_)), .. }
+            | Step::Batch(_)
             | Step::Wired { .. }
             | Step::Drill { .. } => Level::PROOFS,
             Step::Raise { .. }

@@ -79,10 +79,16 @@ pub(crate) struct Memory {
     pub(crate) reports: BTreeMap<MemberId, (Report, Mono)>,
     /// When the newest report of each other member was written, for it to be given back.
     pub(crate) heard: BTreeMap<MemberId, Stamp>,
+    /// Members that send differences from a whole report that we do not have.
+    pub(crate) missed: BTreeSet<MemberId>,
+    /// Nodes with news, and those whose judgement can change as time passes. All others are settled.
+    pub(crate) unjudged: BTreeSet<NodeId>,
+    /// The members whose reports counted at the last pass, each with whether it doubted itself.
+    pub(crate) jury: Vec<(MemberId, bool)>,
     /// The newest answer of each BMC.
     pub(crate) powers: BTreeMap<NodeId, PowerReading>,
-    /// The present moment's view of `powers`: readings that are fresh enough to be evidence.
-    pub(crate) fresh_powers: BTreeMap<NodeId, Power>,
+    /// The moment of the last pass, from which [`Memory::power`] counts the age of a reading.
+    pub(crate) judged_at: Mono,
     /// When each node was last found to be alive: judged healthy, or seen to have taken over.
     pub(crate) alive_since: BTreeMap<NodeId, Mono>,
     /// When each node that is judged failed was first known here to be so.
@@ -127,9 +133,50 @@ impl Memory {
         self.heard.insert(member, written);
         let ours = report.heard.get(&me).filter(|ours| ours.boot == boot && ours.moment <= now.0);
         match ours.map(|ours| Mono(ours.moment)) {
-            Some(after) => drop(self.reports.insert(member, (report, after))),
+            Some(after) if report.series.partial => self.take_partial(report, after),
+            Some(after) => self.take_whole(report, after),
             None => drop(self.reports.remove(&member)),
         }
+    }
+
+    fn take_whole(&mut self, report: Report, after: Mono) {
+        match self.reports.get(&report.member).map(|(old, _)| &old.sights) {
+            Some(old) if old.keys().eq(report.sights.keys()) => {
+                let changed = old.iter().zip(report.sights.values()).filter(|((_, old), new)| old != new);
+                self.unjudged.extend(changed.map(|((node, _), _)| node.clone()));
+            }
+            // Every node is judged again.
+            Some(_) | None => self.jury.clear(),
+        }
+        self.missed.remove(&report.member);
+        self.reports.insert(report.member, (report, after));
+    }
+
+    /// Without the whole report of its series it counts as lost.
+    fn take_partial(&mut self, mut report: Report, after: Mono) {
+        let series = |it: &Report| (it.written.boot, it.series.number);
+        let known = self.reports.get_mut(&report.member).filter(|(old, _)| series(old) == series(&report));
+        let Some(known) = known else {
+            self.missed.insert(report.member);
+            return;
+        };
+        for (node, sight) in std::mem::replace(&mut report.sights, std::mem::take(&mut known.0.sights)) {
+            if report.sights.insert(node.clone(), sight.clone()) != Some(sight) {
+                self.unjudged.insert(node);
+            }
+        }
+        *known = (report, after);
+    }
+
+    /// Begins a pass: takes the nodes that it must judge. That is all of them if other members' reports count than at the last one.
+    pub(crate) fn take_unjudged(&mut self, state: &ClusterState, now: Mono) -> BTreeSet<NodeId> {
+        self.judged_at = now;
+        let jury = || self.fresh_reports(now).map(|report| (report.member, report.doubt.is_some()));
+        if !jury().eq(self.jury.iter().copied()) {
+            self.jury = jury().collect();
+            self.unjudged = state.nodes.keys().cloned().collect();
+        }
+        std::mem::take(&mut self.unjudged)
     }
 
     /// Drops what is about nodes that are not kept; not since when which reports count, for old ones may yet arrive.
@@ -138,7 +185,7 @@ impl Memory {
             report.sights.retain(|node, _| keep(node));
         }
         self.powers.retain(|node, _| keep(node));
-        self.fresh_powers.retain(|node, _| keep(node));
+        self.unjudged.retain(&keep);
         self.failed_since.retain(|node, _| keep(node));
         self.gray_since.retain(|node, _| keep(node));
         self.found.retain(|node, _| keep(node));
@@ -186,16 +233,7 @@ impl Memory {
 
     /// Fresh power reading of a node.
     pub(crate) fn power(&self, node: &NodeId) -> Option<Power> {
-        self.fresh_powers.get(node).copied()
-    }
-
-    /// Recomputes which power readings are fresh enough to be evidence.
-    pub(crate) fn refresh(&mut self, now: Mono) {
-        self.fresh_powers = self
-            .powers
-            .iter()
-            .filter_map(|(node, reading)| Some((node.clone(), reading.fresh(now)?)))
-            .collect();
+        self.powers.get(node)?.fresh(self.judged_at)
     }
 
     /// From when on a report of this sight is evidence of death. What a member wrote before the node was found alive is

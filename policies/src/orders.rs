@@ -249,6 +249,7 @@ impl ClusterState {
             Command::Backup { instance, reason } => self.back_up(story, by, instance, reason)?,
             Command::Note { .. }
             | Command::Describe(_)
+            | Command::Piece { .. }
             | Command::SetPolicy { .. }
             | Command::DeletePolicy { .. }
             | Command::Delete { .. }

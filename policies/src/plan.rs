@@ -175,6 +175,11 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The node that it fences, and its spare.
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
+        std::iter::once(&self.decision.from).chain(&self.decision.spare)
+    }
+
     /// True while its spare is being switched off to be switched on again.
     pub fn is_restarting(&self) -> bool {
         let newest_first = self.intents.iter().rev().map(|intent| &intent.action);

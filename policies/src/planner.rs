@@ -18,7 +18,7 @@ use crate::policy::{Acting, After, Mode, Policy};
 use crate::sights::Sights;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use crate::waiting::{Subject, Waiting};
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
 use vocabulary::{Action, Bearing, Check, Doubt, Effect, Kernel, Outcome, Sight};
@@ -35,7 +35,7 @@ const DEPLOY_TRIES_MAX: usize = 2;
 const LOOK_AGAIN: Millis = Millis(2_000);
 
 /// What the planner wants, and why it wants no more.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Wishes {
     /// Entries for the log.
     pub(crate) commands: Vec<Command>,
@@ -55,25 +55,46 @@ pub(crate) struct Desk<'a> {
     pub(crate) leader: LeaderEpoch,
     pub(crate) now: Mono,
     pub(crate) wall: Wall,
-    /// What the brakes count, and the spares, once a decision has asked for them: passes over all nodes.
+    /// What the brakes count, and the spares, once a decision has asked for them.
     pub(crate) standing: OnceCell<Standing<'a>>,
     pub(crate) candidates: OnceCell<Vec<Candidate<'a>>>,
+    /// How many records planning has worked on (`pace.rs`).
+    pub(crate) work: Cell<usize>,
 }
 
-/// Plans for the whole cluster.
+/// Plans for the whole cluster, by looking at what is restless.
 pub(crate) fn plan(desk: &Desk) -> Wishes {
+    let state = desk.state;
+    let nodes: Vec<&NodeRecord> = state.nodes.restless().collect();
+    let homes = nodes.iter().map(|record| &record.node.name).chain(state.running().flat_map(Plan::nodes));
+    let mut instances: Vec<_> = homes.filter_map(|node| state.instances.on(node)).collect();
+    instances.extend(state.instances.restless());
+    instances.sort_by_key(|record| &record.instance.name);
+    instances.dedup_by_key(|record| &record.instance.name);
+    plan_for(desk, &nodes, &instances)
+}
+
+/// The same by looking at everything, for the audit.
+pub(crate) fn plan_all(desk: &Desk) -> Wishes {
+    let Desk { state, memory, sights, now, .. } = *desk;
+    desk.standing.get_or_init(|| Standing::among(state.nodes.values(), state, memory, sights, now));
+    plan_for(desk, &Vec::from_iter(state.nodes.values()), &Vec::from_iter(state.instances.values()))
+}
+
+fn plan_for(desk: &Desk, nodes: &[&NodeRecord], instances: &[&InstanceRecord]) -> Wishes {
     let mut wishes = Wishes::default();
+    desk.worked(nodes.len() + instances.len());
     for plan in desk.state.running() {
         desk.advance(plan, &mut wishes);
     }
-    for record in desk.state.nodes.values() {
+    for record in nodes {
         desk.node(record, &mut wishes);
     }
     desk.claim(&mut wishes);
-    for record in desk.state.instances.values() {
+    for record in instances {
         desk.instance(record, &mut wishes);
     }
-    desk.drills(&mut wishes);
+    desk.drills(nodes, &mut wishes);
     wishes
 }
 
@@ -192,12 +213,22 @@ impl<'a> Desk<'a> {
         })
     }
 
+    fn worked(&self, records: usize) {
+        self.work.update(|work| work + records);
+    }
+
+    /// Picking the spares out of all nodes costs about as much as planning for a tenth of them.
+    fn searched_for_spares(&self) {
+        self.worked(self.state.nodes.len() / 10);
+    }
+
     fn standing(&self) -> &Standing<'a> {
         self.standing.get_or_init(|| Standing::take(self.state, self.memory, self.sights, self.now))
     }
 
     fn candidates(&self) -> &[Candidate<'a>] {
         self.candidates.get_or_init(|| {
+            self.searched_for_spares();
             let trouble = |check: &Check| self.memory.checks.trouble(check, self.now);
             candidates(self.state, |node| self.memory.presence(node, self.now), &trouble, self.wall)
         })

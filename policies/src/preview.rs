@@ -251,13 +251,9 @@ pub(crate) mod tests {
         let stamp = Stamp { boot: BootId(1), moment: now.mono.0 };
         let sights = BTreeMap::from([(node.parse().unwrap(), sight)]);
         let report = Report {
-            probe_faults: Default::default(),
-            member: MemberId(member),
-            written: stamp,
             heard: BTreeMap::from([(ME, stamp)]),
-            domain: "room".to_owned(),
-            doubt: None,
             sights,
+            ..Report::empty(MemberId(member), "room", stamp)
         };
         engine.handle(now, Input::Report(report));
     }

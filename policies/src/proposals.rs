@@ -1,13 +1,20 @@
 //! What this member has proposed and not yet heard the end of. Keeps one proposal on its way for each matter, and a
 //! pause after one that failed. Never proposes anything itself.
 
-use crate::command::{Command, Step};
-use std::collections::BTreeMap;
+use crate::command::{Command, Step, Topic};
+use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
 
 /// Pause after a proposal that was lost or rejected. Lower: a log that takes nothing is asked in a busy loop. Higher: a
 /// decision that was overtaken by another is made anew later.
 const PROPOSE_AGAIN: Millis = Millis(100);
+
+/// Open proposals of steps that have a topic. Lower: a large cluster is judged later after its start. Higher: Raft's
+/// heartbeats and the steps of failovers wait behind them.
+const OPEN_MAX: usize = 16;
+/// Steps that share an entry: fewer than the first get one each, so that one that is rejected holds up no other; the second makes about
+/// 50 kB.
+const BATCH: (usize, usize) = (8, 100);
 
 /// Open proposals by ticket.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +48,36 @@ impl Proposals {
         self.last += 1;
         self.open.insert(self.last, Open { command: command.clone(), fate: Fate::OnItsWay });
         Some(self.last)
+    }
+
+    /// The commands that may be proposed, with many steps that have a topic gathered into batches. What is left out has to be
+    /// offered again.
+    pub(crate) fn gather(
+        &self,
+        mut commands: Vec<Command>,
+        leader: LeaderEpoch,
+        may_batch: bool,
+    ) -> Vec<Command> {
+        if commands.is_empty() {
+            return commands;
+        }
+        let open: BTreeSet<_> = self.open.values().flat_map(|open| topics(&open.command)).collect();
+        let has_topic = |command: &Command| topics(command).next().is_some();
+        let room =
+            OPEN_MAX.saturating_sub(self.open.values().filter(|open| has_topic(&open.command)).count());
+        commands.retain(|command| !topics(command).any(|topic| open.contains(&topic)));
+        if commands.iter().filter(|command| has_topic(command)).count() < BATCH.0.min(room + 1) {
+            return commands;
+        }
+        let (many, mut others): (Vec<_>, Vec<_>) = commands.into_iter().partition(has_topic);
+        let batch = |some: &[Command]| Step::Batch(some.iter().flat_map(steps).cloned().collect());
+        match may_batch {
+            true => others.extend(
+                many.chunks(BATCH.1).take(room).map(|some| Command::Lead { leader, step: batch(some) }),
+            ),
+            false => others.extend(many.into_iter().take(room)),
+        }
+        others
     }
 
     /// The store has answered: where the entry stands, or `None` if it is lost. `applied`: how far this member is.
@@ -86,12 +123,18 @@ impl Proposals {
     }
 }
 
-/// True if two commands are about the same matter, so that the second waits for the first.
+fn steps(command: &Command) -> &[Step] {
+    if let Command::Lead { step, .. } = command { step.each() } else { &[] }
+}
+
+pub(crate) fn topics(command: &Command) -> impl Iterator<Item = (Topic, &NodeId)> {
+    steps(command).iter().filter_map(Step::topic)
+}
+
+/// True if two commands are about the same matter, so that the second waits for the first. [`Proposals::gather`] compares topics.
 fn same_matter(a: &Command, b: &Command) -> bool {
     match (a, b) {
         (Command::Lead { step: a, .. }, Command::Lead { step: b, .. }) => match (a, b) {
-            (Step::Judge { node: a, .. }, Step::Judge { node: b, .. }) => a == b,
-            (Step::Withhold { node: a, .. }, Step::Withhold { node: b, .. }) => a == b,
             // One plan at a time: the second is decided on the state that the first has left (brakes, spares).
             (Step::Begin(_) | Step::Replace { .. }, Step::Begin(_) | Step::Replace { .. }) => true,
             // One at a time, so that policies never begin two drills at once.
@@ -100,7 +143,6 @@ fn same_matter(a: &Command, b: &Command) -> bool {
             (Step::Resolve { token: a, .. }, Step::Resolve { token: b, .. }) => a == b,
             (Step::Place { plan: a, .. }, Step::Place { plan: b, .. }) => a == b,
             (Step::Finish { plan: a, .. }, Step::Finish { plan: b, .. }) => a == b,
-            (Step::Discover { node: a, .. }, Step::Discover { node: b, .. }) => a == b,
             (a, b) => a == b,
         },
         (a, b) => a == b,

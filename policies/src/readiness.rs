@@ -175,6 +175,8 @@ pub(crate) struct Checks {
     objects: BTreeMap<Arc<Check>, Object>,
     /// Those whose newest finding is not fine.
     troubled: BTreeSet<Arc<Check>>,
+    /// Those among them that are [`Finding::Unclaimed`].
+    unclaimed: BTreeSet<Arc<Check>>,
     /// Why spares cannot be taken and instances would not come back, as of that moment.
     reasons: Option<(Mono, Vec<(Subject, Waiting)>)>,
 }
@@ -241,6 +243,7 @@ impl Checks {
             }
         }
         self.troubled.retain(|check| wanted.get(check).is_some_and(|object| object.found.is_some()));
+        self.unclaimed.retain(|check| self.troubled.contains(check));
         self.objects = wanted;
         self.reasons = None;
     }
@@ -294,6 +297,10 @@ impl Checks {
                 self.troubled.insert(Arc::clone(&check));
             }
         }
+        match finding == Finding::Unclaimed {
+            true => self.unclaimed.insert(Arc::clone(&check)),
+            false => self.unclaimed.remove(&check),
+        };
         let since = last.map_or(now, |last| last.since);
         object.found = Some(Found { finding: clipped(finding), at: now, since });
         queue.due.insert((now + pause, check));
@@ -311,9 +318,9 @@ impl Checks {
 
     /// The spares that their clouds keep for nobody, and how old that news is.
     pub(crate) fn unclaimed(&self, now: Mono) -> impl Iterator<Item = (&NodeId, Millis)> {
-        let found = self.troubled.iter().filter_map(|check| self.objects.get(check));
+        let found = self.unclaimed.iter().filter_map(|check| self.objects.get(check));
         let nodes = found.filter_map(move |object| {
-            let found = object.found.as_ref().filter(|found| found.finding == Finding::Unclaimed)?;
+            let found = object.found.as_ref()?;
             let owners = object.owners.iter().map(move |owner| (owner, now.since(found.at)));
             Some(owners.filter_map(|(owner, age)| match owner {
                 Subject::Node(node) => Some((node, age)),

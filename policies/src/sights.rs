@@ -1,10 +1,11 @@
 //! What this member sees: changes of the watch table and answers of kernels, folded into one sight a node.
 //! Never compares members and never decides.
 
-use crate::doubt::{Tally, Witness};
+use crate::doubt::Witness;
+use crate::schedule::Schedule;
 use crate::state::{NodeRecord, NodeState};
 use crate::watch::Change;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
 use vocabulary::{FewPaths, Kernel, LastGasp, ProbeFault, ProbeFaults, Sight};
 
@@ -16,6 +17,11 @@ pub(crate) const ASK_AGAIN_AFTER: Millis = Millis(1000);
 pub(crate) struct Sights {
     nodes: BTreeMap<NodeId, Local>,
     pub(crate) probe_faults: ProbeFaults,
+    /// Nodes that were heard once and are silent.
+    pub(crate) fallen_silent: BTreeSet<NodeId>,
+    /// When a node's sight may next differ from the one that was taken.
+    changes: Schedule,
+    probes: Schedule,
 }
 
 /// One member's eye on one node.
@@ -23,7 +29,6 @@ pub(crate) struct Sights {
 pub(crate) struct Local {
     last: Last,
     kernel: Kernel,
-    asked: Mono,
     /// Since when, in this silence, no probe can be used.
     unusable_since: Option<Mono>,
 }
@@ -39,11 +44,11 @@ impl Local {
     /// Nothing was heard yet.
     pub(crate) fn new(has_probe: bool, now: Mono) -> Self {
         let kernel = if has_probe { Kernel::Asking } else { Kernel::NoProbe };
-        Local { last: Last::Silent { since: now, never: true }, kernel, asked: now, unusable_since: None }
+        Local { last: Last::Silent { since: now, never: true }, kernel, unusable_since: None }
     }
 
     /// Takes a change of the watch table. True if the node's kernel must be asked now.
-    pub(crate) fn change(&mut self, change: &Change, has_probe: bool, now: Mono) -> bool {
+    pub(crate) fn change(&mut self, change: &Change, has_probe: bool) -> bool {
         match (change, &mut self.last) {
             (Change::Heard { epoch, .. }, last) => {
                 *last = Last::Alive { epoch: *epoch, write_stale: None, few_paths: None };
@@ -67,19 +72,18 @@ impl Local {
         let silent = matches!(self.last, Last::Silent { .. });
         if silent {
             self.kernel = if has_probe { Kernel::Asking } else { Kernel::NoProbe };
-            (self.asked, self.unusable_since) = (now, None);
+            self.unusable_since = None;
         }
         silent && has_probe
     }
 
     /// Takes the answer, or the missing one, of the node's kernel.
-    pub(crate) fn answered(&mut self, answers: Option<bool>, now: Mono) {
+    pub(crate) fn answered(&mut self, answers: Option<bool>) {
         self.kernel = match answers {
             Some(true) => Kernel::Answers,
             Some(false) => Kernel::Mute,
             None => Kernel::Asking,
         };
-        self.asked = now;
     }
 
     /// True if it is silent; one that was never heard only if others know it.
@@ -107,7 +111,14 @@ impl Sights {
     pub(crate) fn change(&mut self, node: &NodeId, change: &Change, has_probe: bool, now: Mono) -> bool {
         let local = self.nodes.entry(node.clone()).or_insert_with(|| Local::new(has_probe, now));
         self.probe_faults.nodes.remove(node);
-        local.change(change, has_probe, now)
+        let asks = local.change(change, has_probe);
+        match local.is_silent(false) {
+            true => self.fallen_silent.insert(node.clone()),
+            false => self.fallen_silent.remove(node),
+        };
+        self.changes.set(node, Some(now));
+        self.probes.set(node, asks.then(|| now + ASK_AGAIN_AFTER));
+        asks
     }
 
     /// Takes what probing a node found. `without_after`: the silence after which a probe with this fault is left out.
@@ -119,7 +130,7 @@ impl Sights {
         now: Mono,
     ) {
         let Some(local) = self.nodes.get_mut(node).filter(|local| local.is_silent(true)) else { return };
-        local.answered(answers.ok(), now);
+        local.answered(answers.ok());
         // Counted from when the probe became unusable: silence during a lost route is not the node's.
         local.unusable_since = without_after.map(|_| local.unusable_since.unwrap_or(now));
         if local.unusable_since.zip(without_after).is_some_and(|(since, after)| now.since(since) >= after) {
@@ -129,19 +140,15 @@ impl Sights {
             Ok(_) => self.probe_faults.nodes.remove(node),
             Err(fault) => self.probe_faults.nodes.insert(node.clone(), fault),
         };
+        self.changes.set(node, Some(now));
+        self.probes.set(node, Some(now + ASK_AGAIN_AFTER));
     }
 
     /// Silent nodes whose kernel is to be asked again: what it said last may have changed.
     pub(crate) fn due_again(&mut self, now: Mono) -> Vec<NodeId> {
-        let due = |node: &NodeId, local: &Local| {
-            matches!(local.last, Last::Silent { .. })
-                && (local.kernel != Kernel::NoProbe || self.probe_faults.nodes.contains_key(node))
-                && now.since(local.asked) >= ASK_AGAIN_AFTER
-        };
-        let mut nodes = vec![];
-        for (node, local) in self.nodes.iter_mut().filter(|(node, local)| due(node, local)) {
-            local.asked = now;
-            nodes.push(node.clone());
+        let nodes = self.probes.take_due(now);
+        for node in &nodes {
+            self.probes.set(node, Some(now + ASK_AGAIN_AFTER));
         }
         nodes
     }
@@ -149,6 +156,9 @@ impl Sights {
     /// Forgets a node that is no longer watched.
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.nodes.remove(node);
+        self.fallen_silent.remove(node);
+        self.changes.set(node, Some(Mono(0)));
+        self.probes.set(node, None);
         self.probe_faults.nodes.remove(node);
     }
 
@@ -173,31 +183,40 @@ impl Sights {
         self.nodes.get(node).is_some_and(|local| local.is_silent(false))
     }
 
-    /// Counts the nodes that should be alive. One that this member never heard, but others did, is silent for it.
-    pub(crate) fn tally<'a>(&self, expected: impl Iterator<Item = &'a NodeRecord>) -> Tally {
-        let mut tally = Tally::default();
-        for record in expected {
-            let local = self.nodes.get(&record.node.name);
-            let is_silent = |known| local.is_some_and(|local| local.is_silent(known));
-            if let Some(witness) = Witness::of(record.state == NodeState::Spare, &record.verdict, is_silent) {
-                *tally.of(witness) += 1;
-            }
-        }
-        tally
+    /// Of a node that should be alive. One that this member never heard, but others did, is silent for it.
+    pub(crate) fn witness(&self, record: &NodeRecord) -> Option<Witness> {
+        let local = self.nodes.get(&record.node.name);
+        let is_silent = |known| local.is_some_and(|local| local.is_silent(known));
+        Witness::of(record.state == NodeState::Spare, &record.verdict, is_silent)
     }
 
-    /// What the other members are told, in the order of names.
-    pub(crate) fn all(&self, now: Mono) -> impl Iterator<Item = (&NodeId, Sight)> {
-        self.nodes.iter().map(move |(node, local)| (node, local.sight(now)))
+    /// What the other members are told of the node.
+    pub(crate) fn of(&self, node: &NodeId, now: Mono) -> Option<Sight> {
+        self.nodes.get(node).map(|local| local.sight(now))
+    }
+
+    /// The nodes whose sight may have changed since the last call, by news or because their silence has grown.
+    pub(crate) fn take_changed(&mut self, now: Mono) -> Vec<NodeId> {
+        let nodes = self.changes.take_due(now);
+        for node in &nodes {
+            if let Some(Local { last: Last::Silent { since, .. }, .. }) = self.nodes.get(node) {
+                let lasting = now.since(*since);
+                self.changes.set(node, Some(*since + coarse(lasting) + Millis(grain(lasting))));
+            }
+        }
+        nodes
     }
 }
 
 /// A length of silence for people: coarser the longer it is, so that reports do not change all the time.
 fn coarse(length: Millis) -> Millis {
-    let grain = match length.0 {
+    Millis(length.0 / grain(length) * grain(length))
+}
+
+fn grain(length: Millis) -> u64 {
+    match length.0 {
         0..2_000 => 100,
         2_000..60_000 => 1_000,
         _ => 60_000,
-    };
-    Millis(length.0 / grain * grain)
+    }
 }

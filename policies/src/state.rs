@@ -3,6 +3,7 @@
 use crate::command::{Documents, DrillResult, Rejected};
 use crate::plan::{Evidence, FenceProof, Intent, Phase, Plan, Start, Verdict};
 use crate::policy::Policy;
+use crate::records::{Record, Records};
 use crate::waiting::Waiting;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
@@ -28,18 +29,21 @@ pub struct ClusterState {
     /// May the cluster act by itself?
     pub armed: Armed,
     pub providers: BTreeMap<ProviderId, Provider>,
-    pub nodes: BTreeMap<NodeId, NodeRecord>,
-    pub instances: BTreeMap<InstanceId, InstanceRecord>,
+    pub nodes: Records<NodeId, NodeRecord>,
+    pub instances: Records<InstanceId, InstanceRecord>,
     /// Policies, with their versions.
     pub policies: BTreeMap<PolicyId, PolicyRecord>,
     /// What they were before, and what the deleted ones were, oldest first.
     #[serde(default)]
     pub policies_past: BTreeMap<PolicyId, Vec<PolicyRecord>>,
     /// Failovers, running and finished.
-    pub plans: BTreeMap<PlanId, Plan>,
+    pub plans: Records<PlanId, Plan>,
     /// The highest epoch of an instance that was deleted; those described later begin above it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub epochs_gone: Epoch,
+    /// Pieces of documents that are not in force yet, each with its log index.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub staged: Vec<(LogIndex, Arc<Documents>)>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's skip_serializing_if wants a reference")]
@@ -217,7 +221,40 @@ impl LastTakeover {
     }
 }
 
+impl Record for NodeRecord {
+    fn is_restless(&self) -> bool {
+        !matches!(self.state, NodeState::Spare | NodeState::Active { .. })
+            || !matches!(self.verdict, Verdict::Unknown | Verdict::Healthy)
+            || self.withheld.is_some()
+            || self.fence_order.is_some()
+            || self.maintenance.as_ref().is_some_and(|order| order.until.is_some())
+            || self.is_ordered()
+            || self.drilling().is_some()
+    }
+}
+
+impl Record for InstanceRecord {
+    fn is_restless(&self) -> bool {
+        self.evacuate.is_some() || self.backing_up().is_some()
+    }
+
+    fn home(&self) -> Option<&NodeId> {
+        Some(&self.node)
+    }
+}
+
+impl Record for Plan {
+    fn is_restless(&self) -> bool {
+        !self.phase.is_over()
+    }
+}
+
 impl NodeRecord {
+    /// True for a spare that was never seen alive. Its silence means nothing; it can only become healthy.
+    pub(crate) fn may_be_off(&self) -> bool {
+        self.state == NodeState::Spare && self.verdict == Verdict::Unknown
+    }
+
     /// True if it is fenced, and only power keeps it from a volume or network that another node has (R3).
     pub fn must_stay_off(&self) -> bool {
         matches!(&self.state, NodeState::Quarantined { proof, .. } if proof.holds_only_while_off())
@@ -353,12 +390,13 @@ impl Default for ClusterState {
             leadership: None,
             armed: Armed { armed: false, order },
             providers: BTreeMap::new(),
-            nodes: BTreeMap::new(),
-            instances: BTreeMap::new(),
+            nodes: Records::default(),
+            instances: Records::default(),
             policies: Policy::presets().into_iter().map(|(name, policy)| (name, record(policy))).collect(),
             policies_past: BTreeMap::new(),
-            plans: BTreeMap::new(),
+            plans: Records::default(),
             epochs_gone: Epoch(0),
+            staged: vec![],
         }
     }
 }
@@ -376,7 +414,7 @@ impl ClusterState {
 
     /// Plans that have something left to do.
     pub fn running(&self) -> impl Iterator<Item = &Plan> {
-        self.plans.values().filter(|plan| !plan.phase.is_over())
+        self.plans.restless()
     }
 
     /// Plans whose old node is not yet proven to be cut off. A drained one counts once it is fenced: while its system shuts
@@ -413,9 +451,7 @@ impl ClusterState {
         match &self.nodes.get(node)?.state {
             NodeState::Active { instance } => self.instances.get(instance),
             NodeState::Spare | NodeState::Reserved { .. } | NodeState::Cleaning { .. } => None,
-            NodeState::Fencing { .. } | NodeState::Quarantined { .. } => {
-                self.instances.values().find(|record| record.node == *node)
-            }
+            NodeState::Fencing { .. } | NodeState::Quarantined { .. } => self.instances.on(node),
         }
     }
 

@@ -30,6 +30,9 @@ pub struct View {
     /// What providers say beforehand of ports, volumes and boot images; known to the leader only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<Checked>,
+    /// See [`Engine::differences`].
+    #[serde(skip)]
+    pub differences: u64,
 }
 
 impl View {
@@ -99,6 +102,7 @@ impl Engine {
             leads: self.leads(),
             not_acting: self.not_acting(),
             checks: self.checks(now.mono),
+            differences: self.differences(),
             ..View::default()
         };
         for node in self.state().nodes.keys() {

@@ -38,6 +38,7 @@ mod gate;
 pub mod ground;
 mod history;
 mod identity;
+mod inbox;
 mod lease;
 mod link;
 mod listen;

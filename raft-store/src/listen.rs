@@ -13,6 +13,7 @@ use crate::frame::{
 use crate::gate::Gate;
 use crate::ground::{Door, Knock, Proven, Stream};
 use crate::identity::Identity;
+use crate::inbox::Inbox;
 use crate::peers::Acquaintances;
 use crate::store::StoreEvent;
 use crate::types::{Entry, LogId, Types, Vote};
@@ -41,6 +42,7 @@ pub(crate) struct Service {
     pub(crate) raft: Raft<Types>,
     pub(crate) gate: Arc<Gate>,
     pub(crate) acquaintances: Arc<Acquaintances>,
+    pub(crate) inbox: Arc<Inbox>,
     pub(crate) events: mpsc::UnboundedSender<StoreEvent>,
     /// How long a member that heard its leader does not campaign, not even when asked.
     pub(crate) promise: Millis,
@@ -201,8 +203,10 @@ impl Session<'_> {
             tracing::debug!(peer = %from, "a message of somebody who is no member was dropped");
             return;
         }
-        // Fails only when the supervisor has dropped its end, at shutdown.
-        drop(self.service.events.send(StoreEvent::Message { from, bytes }));
+        if self.service.inbox.put(from, bytes) {
+            // Fails only when the supervisor has dropped its end, at shutdown.
+            drop(self.service.events.send(StoreEvent::Message { from }));
+        }
     }
 
     async fn call(&mut self, frame: &Frame) -> Result<Frame, Refused> {

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// Most bytes of log that go into one append call. Keeps a frame far below its limit even when JSON is sent, and one
 /// call short enough for its time limit. At least one entry is always sent.
-const REPLICATE_BYTES_MAX: usize = 1 << 20;
+const REPLICATE_BYTES_MAX: usize = 128 << 10;
 
 /// The log, as openraft wants it. Cheap to clone: every replication task has one.
 #[derive(Clone, Debug)]

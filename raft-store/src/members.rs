@@ -102,8 +102,14 @@ impl Store {
         })
     }
 
-    fn voters(&self) -> BTreeSet<MemberId> {
-        self.members().iter().filter(|member| member.voter).map(|member| member.id).collect()
+    pub fn voters(&self) -> BTreeSet<MemberId> {
+        self.inner.raft.metrics().borrow().membership_config.voter_ids().map(MemberId).collect()
+    }
+
+    /// The highest cluster level that every member, voter or not, is known to support.
+    pub fn supported(&self) -> policies::Level {
+        let membership = std::sync::Arc::clone(&self.inner.raft.metrics().borrow().membership_config);
+        membership.nodes().map(|(id, _)| self.supports(MemberId(*id))).min().flatten().unwrap_or_default()
     }
 
     /// Checks that this very member, of this cluster, completes a handshake at its address. Proposes nothing.

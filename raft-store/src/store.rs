@@ -12,6 +12,7 @@ use crate::gate::Gate;
 use crate::ground::{Door, Ground, Wire};
 use crate::history::{self, History, Recorder};
 use crate::identity::{self, DirLock, Home, OpenError};
+use crate::inbox::Inbox;
 use crate::listen::{self, Service};
 use crate::log::Log;
 use crate::machine::{Machine, Shared, TookOver};
@@ -37,8 +38,8 @@ use tokio::task::JoinSet;
 
 /// Largest proposal, as JSON. Far above any command, far below a frame.
 pub const PROPOSAL_BYTES_MAX: usize = 1 << 20;
-/// Largest message between members.
-pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// Largest message between members: a report on the most nodes, all silent, with the longest names.
+pub const MESSAGE_BYTES_MAX: usize = 5 << 20;
 
 /// What happened to the member's memory.
 #[derive(Debug, Clone, PartialEq)]
@@ -49,8 +50,8 @@ pub enum StoreEvent {
     Installed(Arc<ClusterState>),
     /// Leadership changed, as far as we can see.
     Leader { term_leader: Option<MemberId>, me: bool },
-    /// Another member of the cluster sent this to us. TLS vouches for the sender.
-    Message { from: MemberId, bytes: Vec<u8> },
+    /// Another member of the cluster sent something: call [`Store::take_messages`]. TLS vouches for the sender.
+    Message { from: MemberId },
     /// The memory is dead; the process should exit. The text says why.
     Fatal(String),
 }
@@ -136,6 +137,7 @@ pub(crate) struct Inner {
     pub(crate) transferring: AtomicBool,
     /// Two changes of the voters that each keep the quorum could lose it together.
     pub(crate) changing_voters: tokio::sync::Mutex<()>,
+    inbox: Arc<Inbox>,
     disk: Arc<Disk>,
     state: Shared,
     took_over: TookOver,
@@ -227,7 +229,9 @@ impl Store {
         // The core publishes who the members are before it takes its first question.
         raft.with_raft_state(|_| ()).await.map_err(|error| OpenError::Core(causes(&error)))?;
 
+        let inbox = Arc::<Inbox>::default();
         let service = Service {
+            inbox: Arc::clone(&inbox),
             identity: home.identity,
             raft: raft.clone(),
             gate: Arc::clone(&gate),
@@ -249,6 +253,7 @@ impl Store {
             raft,
             gate,
             network,
+            inbox,
             disk,
             state,
             took_over,
@@ -456,6 +461,11 @@ impl Store {
         let addresses = others.map(|(&id, address)| (id, address.peer.clone()));
         self.inner.network.peers.broadcast(addresses, bytes);
         true
+    }
+
+    /// The newest messages of this member that were not taken yet, oldest first.
+    pub fn take_messages(&self, from: MemberId) -> Vec<Vec<u8>> {
+        self.inner.inbox.take(from).into()
     }
 
     pub fn history(&self) -> &History {

@@ -239,7 +239,7 @@ impl Default for Api {
     fn default() -> Self {
         Api {
             connections_max: 512,
-            body_bytes_max: 4 << 20,
+            body_bytes_max: 16 << 20,
             header_time_max: Millis::secs(5),
             request_time_max: Millis::secs(10),
         }

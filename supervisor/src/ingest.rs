@@ -50,6 +50,9 @@ const RECEIVE_BUFFER_BYTES: usize = 64 << 20;
 const BATCHES_AT_ONCE_MAX: usize = 2 * RECEIVE_BUFFER_BYTES / 768 / BATCH;
 /// How often deadlines are looked at: the step of the wheel.
 const TICK: Duration = Duration::from_millis(policies::watch::STEP_MS);
+/// Above so many nodes, heartbeats gather for so long between two reads: waking up costs ten times as much as a heartbeat. Longer: at
+/// 20,000 nodes they overflow the receive buffer that Linux gives by default.
+const GATHER: (usize, Duration) = (100, Duration::from_millis(3));
 /// Commands that wait for the ingest: two for each node of the largest cluster.
 const COMMANDS_MAX: usize = 2 * policies::OBJECTS_MAX;
 /// Batches of news that wait for the loop; the ingest keeps further ones.
@@ -236,6 +239,9 @@ impl Ingest {
                     let Ingest { socket, table, .. } = &mut self;
                     let drained = socket.try_io(Interest::READABLE, || drain(socket, &mut buffers, table));
                     or_empty(drained).map_err(read)?;
+                    if self.table.slots.len() > GATHER.0 {
+                        tokio::time::sleep(GATHER.1).await;
+                    }
                 }
             }
             if let Some(batch) = self.table.take_news() {

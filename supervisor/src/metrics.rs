@@ -208,6 +208,7 @@ impl Metrics {
             Command::Cancel { plan, .. } => self.ended(state, *plan, "cancelled"),
             Command::Note { .. }
             | Command::Describe(_)
+            | Command::Piece { .. }
             | Command::SetPolicy { .. }
             | Command::DeletePolicy { .. }
             | Command::Delete { .. }
@@ -231,6 +232,7 @@ impl Metrics {
 
     fn applied_step(&self, step: &Step, state: &ClusterState) {
         match step {
+            Step::Batch(steps) => steps.iter().for_each(|step| self.applied_step(step, state)),
             Step::Judge { verdict, .. } => self.detections.with_label_values(&[&word(verdict)]).inc(),
             Step::Withhold { why, .. } => {
                 self.guard_blocks.with_label_values(&[&word(why)]).inc();

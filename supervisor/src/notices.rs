@@ -22,7 +22,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 
 /// How late a notice can be. No phase is missed, because a plan records all that it entered.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// Coverage costs a copy of the state and a placement of every instance.
+/// Coverage costs a placement of every instance.
 const COVERAGE_EVERY: Duration = Duration::from_secs(60);
 /// Notices that wait for the webhook. Further ones are only logged.
 const QUEUE_MAX: usize = 1024;
@@ -64,6 +64,7 @@ async fn watch(
     let mut phases = store.read(Phases::after);
     let (mut own, mut cluster) = (Problems::default(), Problems::default());
     let (mut uncovered, mut covered_at) = (vec![], Instant::now());
+    let mut viewed = None;
     let mut tick = interval(LOOK_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -82,8 +83,11 @@ async fn watch(
             if covered_at.elapsed() >= COVERAGE_EVERY {
                 (uncovered, covered_at) = (find_uncovered(member).await?, Instant::now());
             }
-            let found = store.read(|state| problems::of_cluster(state, &view, &members, &uncovered));
-            changes.extend(cluster.changes(found, now));
+            // A pass over all nodes, so it keeps the view's pace.
+            if viewed.replace(view.at) != Some(view.at) {
+                let found = problems::of_cluster(&store.read(Clone::clone), &view, &members, &uncovered);
+                changes.extend(cluster.changes(found, now));
+            }
         } else {
             // They are not resolved: the next leader reports them.
             cluster = Problems::default();

@@ -3,6 +3,7 @@
 //! Why it exists: a node whose owner installs nothing must be protected too. What it never does: judge; silence is
 //! news for the brain, which then asks once more, harder.
 
+use policies::schedule::Schedule;
 use policies::watch::{Change, Limits, Slot, Watch};
 use policies::{BootId, Epoch, Heartbeat, Millis, Mono, NodeId};
 use std::collections::BTreeMap;
@@ -12,6 +13,8 @@ use std::time::Duration;
 pub(crate) struct Poll {
     watch: Watch,
     nodes: BTreeMap<NodeId, Polled>,
+    names: BTreeMap<u32, NodeId>,
+    due: Schedule,
     next: u32,
 }
 
@@ -19,20 +22,27 @@ struct Polled {
     slot: Slot,
     /// Between two questions.
     pause: Millis,
-    due: Mono,
 }
 
 impl Poll {
     pub(crate) fn new(now: Mono) -> Self {
-        Poll { watch: Watch::new(now), nodes: BTreeMap::new(), next: 0 }
+        Poll {
+            watch: Watch::new(now),
+            nodes: BTreeMap::new(),
+            names: BTreeMap::new(),
+            due: Schedule::default(),
+            next: 0,
+        }
     }
 
     /// Watches a node, or changes its limits.
     pub(crate) fn enroll(&mut self, node: NodeId, limits: Limits, pause: Millis, now: Mono) {
         let next = &mut self.next;
-        let polled = self.nodes.entry(node).or_insert_with(|| {
+        let polled = self.nodes.entry(node).or_insert_with_key(|node| {
+            self.names.insert(*next, node.clone());
+            self.due.set(node, Some(now));
             *next += 1;
-            Polled { slot: Slot(*next - 1), pause, due: now }
+            Polled { slot: Slot(*next - 1), pause }
         });
         polled.pause = pause;
         self.watch.enroll(polled.slot, limits, now);
@@ -41,15 +51,18 @@ impl Poll {
     pub(crate) fn forget(&mut self, node: &NodeId) {
         if let Some(polled) = self.nodes.remove(node) {
             self.watch.forget(polled.slot);
+            self.names.remove(&polled.slot.0);
+            self.due.set(node, None);
         }
     }
 
     /// The nodes to ask now, each with the time in which an answer counts.
     pub(crate) fn due(&mut self, now: Mono) -> Vec<(NodeId, Duration)> {
         let mut due = vec![];
-        for (node, polled) in self.nodes.iter_mut().filter(|(_, polled)| now >= polled.due) {
-            polled.due = now + polled.pause;
-            due.push((node.clone(), Duration::from_millis(polled.pause.0)));
+        for node in self.due.take_due(now) {
+            let Some(Polled { pause, .. }) = self.nodes.get(&node) else { continue };
+            self.due.set(&node, Some(now + *pause));
+            due.push((node, Duration::from_millis(pause.0)));
         }
         due
     }
@@ -65,10 +78,10 @@ impl Poll {
     pub(crate) fn tick(&mut self, now: Mono) -> Vec<(NodeId, Change)> {
         let mut changes = vec![];
         self.watch.tick(now, &mut changes);
-        let name = |slot: Slot| {
-            self.nodes.iter().find(|(_, polled)| polled.slot == slot).map(|(node, _)| node.clone())
-        };
-        changes.into_iter().filter_map(|(slot, change)| Some((name(slot)?, change))).collect()
+        changes
+            .into_iter()
+            .filter_map(|(slot, change)| Some((self.names.get(&slot.0)?.clone(), change)))
+            .collect()
     }
 }
 

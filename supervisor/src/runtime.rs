@@ -37,6 +37,8 @@ const TICK: Duration = Duration::from_millis(20);
 pub const VIEW_EVERY: Duration = Duration::from_millis(100);
 /// How often it is looked after which consoles are to be listened to. A pass over all nodes.
 const LISTEN_EVERY: Duration = Duration::from_secs(1);
+/// In a large cluster both wait this long for each node: 2 s at 10,000. Lower: they take more than 1 % of a core each.
+const PAUSE_PER_NODE: Duration = Duration::from_micros(200);
 /// Findings that wait for the loop. A full queue slows the tasks that wait for devices, never the loop.
 const FINDINGS_MAX: usize = 4096;
 
@@ -276,15 +278,12 @@ impl<O: Outside> Loop<O> {
 
     fn tick(&mut self) {
         self.poll();
-        let members = self.store.members();
-        let supported = members.iter().map(|member| self.store.supports(member.id)).min();
-        let supported = supported.flatten().unwrap_or(Level::FIRST);
+        let supported = self.store.supported();
         if supported != self.supported {
             self.supported = supported;
             self.feed(Input::Supported(supported));
         }
-        let voters = members.into_iter().filter(|member| member.voter).map(|member| member.id);
-        let voters: Vec<MemberId> = voters.collect();
+        let voters = Vec::from_iter(self.store.voters());
         if voters != self.voters {
             self.voters.clone_from(&voters);
             self.feed(Input::Voters(voters));
@@ -293,14 +292,15 @@ impl<O: Outside> Loop<O> {
         while let Ok(question) = self.questions.try_recv() {
             self.answer(question);
         }
-        if self.listened.elapsed() >= LISTEN_EVERY {
+        let pause = PAUSE_PER_NODE * u32::try_from(self.engine.state().nodes.len()).unwrap_or(u32::MAX);
+        if self.listened.elapsed() >= LISTEN_EVERY.max(pause) {
             self.listened = Instant::now();
             self.feed(Input::MayPing(self.outside.may_ping()));
             self.metrics.detection.show(&self.view.borrow());
             self.listen();
             self.look_at_clouds();
         }
-        if self.viewed.elapsed() >= self.view_every {
+        if self.viewed.elapsed() >= self.view_every.max(pause) {
             self.viewed = Instant::now();
             self.metrics.heartbeats(self.heard.totals());
             self.metrics.answers(self.heard.answered.totals());
@@ -385,21 +385,29 @@ impl<O: Outside> Loop<O> {
                 self.feed(Input::Applied { index, proposal: (*proposal).clone() });
                 self.metrics.applied(&proposal, self.engine.state());
             }
-            StoreEvent::Installed(state) => self.feed(Input::Installed(Box::new((*state).clone()))),
+            StoreEvent::Installed(state) => {
+                self.feed(Input::Installed(Box::new(Arc::unwrap_or_clone(state))))
+            }
             StoreEvent::Leader { term_leader: leader, me: _ } => {
                 tracing::info!(?leader, "leadership changed");
                 self.feed(Input::Leader { leader });
             }
-            StoreEvent::Message { from, bytes } => match serde_json::from_slice::<Report>(&bytes) {
+            StoreEvent::Message { from } => self.read_reports(from),
+            StoreEvent::Fatal(why) => return Err(Stopped::Store(why)),
+        }
+        Ok(())
+    }
+
+    fn read_reports(&mut self, from: MemberId) {
+        for bytes in self.store.take_messages(from) {
+            match serde_json::from_slice::<Report>(&bytes) {
                 Ok(report) if report.member == from => self.feed(Input::Report(report)),
                 Ok(report) => {
                     tracing::warn!(%from, claims = %report.member, "a member reported in another's name");
                 }
                 Err(error) => tracing::warn!(%from, %error, "read a member's report"),
-            },
-            StoreEvent::Fatal(why) => return Err(Stopped::Store(why)),
+            }
         }
-        Ok(())
     }
 
     fn carry_out(&mut self, output: Output) {

@@ -23,7 +23,7 @@ impl Checker for Explained {
     fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
         let Some((_, proposal)) = scene.entry(fact) else { return Ok(()) };
         let Command::Lead { step, .. } = &proposal.command else { return Ok(()) };
-        if let Step::Withhold { .. } = step {
+        if step.each().iter().any(|step| matches!(step, Step::Withhold { .. })) {
             scene.sometimes("a refusal is committed with its reason");
         }
         for (name, record) in &scene.state.instances {

@@ -43,14 +43,16 @@ thread_local! {
 
 impl Member {
     pub(crate) fn new(id: MemberId, boot: BootId) -> Self {
-        let engine = Engine::new(id, boot, "d");
+        let engine = Engine::new(id, boot, "d").always_audited();
         Member { engine, names: Names::default(), print: 0, touched: true, history: hash_of(&(id.0, boot.0)) }
     }
 
     pub(crate) fn handle(&mut self, now: Now, input: Input) -> Vec<Output> {
         self.touched = true;
         self.history = hash_of(&(self.history, now.mono.0, format!("{input:?}")));
-        self.engine.handle(now, input)
+        let outputs = self.engine.handle(now, input);
+        assert_eq!(self.engine.differences(), 0, "a short pass differs from the full one");
+        outputs
     }
 
     /// What the entry's index will be called. Twice the same thing gets two names.
@@ -153,6 +155,11 @@ fn word(text: &[u8]) -> Option<(Word, usize)> {
         b'a' => {
             let digits = text.strip_prefix(b"applied: i")?;
             Some((Word::Counter, "applied: i".len() + leading_number(digits)?.1))
+        }
+        // Of whole reports.
+        b'n' => {
+            let digits = text.strip_prefix(b"number: ")?;
+            Some((Word::Counter, "number: ".len() + leading_number(digits)?.1))
         }
         // The last ticket, and the open ones.
         b'l' => {

@@ -5,8 +5,11 @@
 
 use super::*;
 use crate::plan::Intent;
+use crate::records::Record;
 use vocabulary::Action;
 
+/// First power readings are spread, one a millisecond, in groups of this size. Later ones keep that distance.
+const POLLS_AT_ONCE: u64 = 20;
 /// Times of intents that are remembered before those of forgotten plans are dropped.
 const INTENTS_REMEMBERED_MAX: usize = 20_000;
 
@@ -31,11 +34,13 @@ impl Engine {
             self.lead_no_more();
         }
         self.proposals.reached(state.applied);
-        self.state = state;
+        let known = std::mem::replace(&mut self.state, state);
+        self.state.settle();
         self.forget_the_deleted();
         // What ended here and was recorded by another leader needs no record of ours; what still runs stays.
         self.memory.in_flight.retain(|token, outcome| outcome.is_none() || self.state.is_open(*token));
-        self.rewatch(now, outputs);
+        self.follow(&known.nodes.keys().chain(self.state.nodes.keys()).cloned().collect(), now, outputs);
+        self.recheck(now);
     }
 
     pub(super) fn applied(
@@ -45,7 +50,8 @@ impl Engine {
         proposal: &Proposal,
         outputs: &mut Vec<Output>,
     ) {
-        let result = self.state.apply(index, proposal);
+        let result = self.state.apply_unsettled(index, proposal);
+        let touched = self.state.settle();
         self.proposals.applied(index, &proposal.command, result.is_err(), now);
         // A rejection changed nothing; whoever proposed it is told by the store.
         if result.is_err() {
@@ -55,15 +61,20 @@ impl Engine {
             Command::TookOver { member, boot } if *member == self.me && *boot == self.boot => {
                 self.leads = Some(LeaderEpoch(index.0));
                 self.memory.took_over = now;
-                self.power_due.clear();
+                self.polls = Schedule::default();
+                self.follow_all(now, outputs);
                 self.memory.checks = Checks::default();
-                self.memory.checks.describe(&self.state, now);
-                self.memory.fences.describe(&self.state, now);
+                self.recheck(now);
             }
             Command::TookOver { .. } => self.lead_no_more(),
-            Command::Lead { step, .. } => self.remember(now, index, step, outputs),
-            Command::Describe(_) | Command::SetPolicy { .. } | Command::DeletePolicy { .. } => {
-                self.rewatch(now, outputs);
+            Command::Lead { step, .. } => self.remember(now, index, step),
+            // A policy may have changed, and with it how any node is watched.
+            Command::Describe(_)
+            | Command::Piece { last: true, .. }
+            | Command::SetPolicy { .. }
+            | Command::DeletePolicy { .. } => {
+                self.follow_all(now, outputs);
+                self.recheck(now);
             }
             Command::Delete { what, .. } => {
                 self.forget_the_deleted();
@@ -71,14 +82,15 @@ impl Engine {
                     // What was written of it until now is not about whoever gets its name next.
                     self.memory.alive_since.insert(node.clone(), now);
                 }
-                self.rewatch(now, outputs);
+                self.recheck(now);
             }
             // It begins with a fresh reading.
-            Command::Drill { node, .. } => drop(self.power_due.remove(node)),
+            Command::Drill { node, .. } => self.polls.set(node, Some(now)),
             Command::ByHand { .. } => {
                 self.memory.intents.insert(index, (now, None));
             }
             Command::Note { .. }
+            | Command::Piece { last: false, .. }
             | Command::Forced { .. }
             | Command::Arm { .. }
             | Command::Disarm { .. }
@@ -93,10 +105,12 @@ impl Engine {
             | Command::Backup { .. }
             | Command::Release { .. } => {}
         }
+        self.follow(&touched, now, outputs);
     }
 
-    fn remember(&mut self, now: Mono, index: LogIndex, step: &Step, outputs: &mut Vec<Output>) {
+    fn remember(&mut self, now: Mono, index: LogIndex, step: &Step) {
         match step {
+            Step::Batch(steps) => steps.iter().for_each(|step| self.remember(now, index, step)),
             Step::Begin(_) | Step::Replace { .. } => self.entered(now, PlanId(index.0)),
             Step::Drill { .. } | Step::Claim { .. } | Step::Clean { .. } | Step::CutAgain { .. } => {
                 self.memory.intents.insert(index, (now, None));
@@ -125,7 +139,7 @@ impl Engine {
             }
             Step::Place { plan, .. } => {
                 self.entered(now, *plan);
-                self.rewatch(now, outputs);
+                self.recheck(now);
             }
             Step::Judge { node, verdict, .. } => self.memory.judged(node, verdict, now),
             Step::Finish { plan, .. } => {
@@ -172,40 +186,71 @@ impl Engine {
     fn forget_the_deleted(&mut self) {
         let nodes = &self.state.nodes;
         self.memory.keep_only(|node| nodes.contains_key(node));
-        self.power_due.retain(|node, _| nodes.contains_key(node));
     }
 
-    /// Brings the watch table, and what providers are asked, in line with the state.
-    fn rewatch(&mut self, now: Mono, outputs: &mut Vec<Output>) {
-        let mut wanted = BTreeMap::new();
-        for (name, record) in &self.state.nodes {
-            if record.node.agent_key.is_none() && record.node.probe.is_empty() {
-                continue;
-            }
-            let Some((_, policy)) = self.state.policy_of_node(name) else { continue };
-            let rules = &policy.policy.detection;
-            let limits = Limits {
-                suspect_after: rules.suspect_after,
-                write_stale_after: rules.write_stale_after,
-                paths_min: rules.paths_min.unwrap_or(1),
-            };
-            let (key, pause) = (record.node.agent_key.clone(), rules.probe_pause());
-            wanted.insert(name.clone(), Watched { limits, key, pause });
+    pub(super) fn follow_all(&mut self, now: Mono, outputs: &mut Vec<Output>) {
+        self.follow(&self.state.nodes.keys().cloned().collect(), now, outputs);
+    }
+
+    /// Brings all that is kept for these nodes in line with the state.
+    pub(super) fn follow(&mut self, nodes: &BTreeSet<NodeId>, now: Mono, outputs: &mut Vec<Output>) {
+        for node in nodes {
+            self.rewatch(node, outputs);
+            self.witnesses.set(node, self.witness(node));
+            self.memory.unjudged.insert(node.clone());
         }
-        for (node, watched) in &wanted {
-            if self.watched.get(node) != Some(watched) {
+        if self.leads.is_none() {
+            return;
+        }
+        for node in nodes {
+            self.outlets.describe(node, self.state.nodes.get(node), now);
+        }
+        let unpolled = nodes.iter().filter(|node| !self.polls.contains(node));
+        let mut unpolled: Vec<_> = unpolled.filter_map(|node| self.state.nodes.get(node)).collect();
+        // Decisions rest on the power of restless nodes and spares.
+        unpolled.sort_by_key(|record| (!record.is_restless(), record.state != NodeState::Spare));
+        for (turn, record) in (0..).zip(unpolled.into_iter().filter(|record| is_polled(record))) {
+            let wait = turn / POLLS_AT_ONCE * POLLS_AT_ONCE % POWER_POLL.0;
+            self.polls.set(&record.node.name, Some(now + Millis(wait)));
+        }
+    }
+
+    /// How the node should be watched.
+    pub(super) fn watch_of(&self, name: &NodeId) -> Option<Watched> {
+        let node = &self.state.nodes.get(name)?.node;
+        let rules = &self.state.policy_of_node(name)?.1.policy.detection;
+        let limits = Limits {
+            suspect_after: rules.suspect_after,
+            write_stale_after: rules.write_stale_after,
+            paths_min: rules.paths_min.unwrap_or(1),
+        };
+        let can_be = node.agent_key.is_some() || !node.probe.is_empty();
+        can_be.then(|| Watched { limits, key: node.agent_key.clone(), pause: rules.probe_pause() })
+    }
+
+    fn rewatch(&mut self, node: &NodeId, outputs: &mut Vec<Output>) {
+        match self.watch_of(node) {
+            wanted if self.watched.get(node) == wanted.as_ref() => {}
+            Some(wanted) => {
                 outputs.push(Output::Watch {
                     node: node.clone(),
-                    limits: watched.limits,
-                    pause: watched.pause,
+                    limits: wanted.limits,
+                    pause: wanted.pause,
                 });
+                self.watched.insert(node.clone(), wanted);
+            }
+            None => {
+                outputs.push(Output::Unwatch { node: node.clone() });
+                self.watched.remove(node);
+                self.sights.forget(node);
+                // A difference cannot say that a node is gone.
+                self.sent.want_whole();
             }
         }
-        for node in self.watched.keys().filter(|node| !wanted.contains_key(*node)) {
-            self.sights.forget(node);
-            outputs.push(Output::Unwatch { node: node.clone() });
-        }
-        self.watched = wanted;
+    }
+
+    /// Brings the checks of fence devices and providers in line with the state.
+    fn recheck(&mut self, now: Mono) {
         if self.leads.is_some() {
             self.memory.fences.describe(&self.state, now);
             self.memory.checks.describe(&self.state, now);

@@ -25,6 +25,7 @@ impl Desk<'_> {
         let unclaimed = self.memory.checks.unclaimed(self.now);
         let records = unclaimed.filter_map(|(node, age)| Some((self.state.nodes.get(node)?, age)));
         let (busy, idle): (Vec<_>, Vec<_>) = records.partition(|(record, _)| record.is_ordered());
+        self.worked(busy.len() + idle.len());
         let before = wishes.commands.len();
         for (record, age) in idle.into_iter().filter(|(record, _)| is_ours_to_claim(record)) {
             if busy.len() + wishes.commands.len() - before >= CLAIMS_IN_FLIGHT_MAX {

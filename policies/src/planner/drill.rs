@@ -23,12 +23,12 @@ const SILENCE_MARGIN: Millis = Millis(10_000);
 
 impl Desk<'_> {
     /// Call it after the instances were planned: their reasons tell whether a spare is needed.
-    pub(super) fn drills(&self, wishes: &mut Wishes) {
+    pub(super) fn drills(&self, nodes: &[&NodeRecord], wishes: &mut Wishes) {
         let is_needed =
             wishes.waiting.values().flatten().any(|why| matches!(why, Waiting::NoFittingSpare { .. }));
-        for (node, record) in &self.state.nodes {
+        for record in nodes {
             if let Some(step) = record.drilling().and_then(|drill| self.drill(record, drill, is_needed)) {
-                wishes.lead(self.leader, Step::Drill { node: node.clone(), step });
+                wishes.lead(self.leader, Step::Drill { node: record.node.name.clone(), step });
             }
         }
         if !is_needed
@@ -136,6 +136,7 @@ impl Desk<'_> {
         self.state.policies.iter().find_map(|(name, policy)| {
             let spares = &policy.policy.spares;
             spares.drill_windows.iter().find_map(|window| window.open_for(self.wall))?;
+            self.searched_for_spares();
             let every = spares.drill_every.unwrap_or(DRILL_EVERY);
             let is_due = |drill: &Drill| {
                 let is_aborted = matches!(drill.ended(), Some((Aborted(_), _)));

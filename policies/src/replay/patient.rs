@@ -98,14 +98,8 @@ impl Patient {
         domains: &[String],
         voters: &BTreeSet<MemberId>,
     ) -> Self {
-        let report = |member: MemberId, domain: &String| Report {
-            member,
-            written: Stamp { boot: BootId(0), moment: 0 },
-            heard: BTreeMap::new(),
-            domain: domain.clone(),
-            doubt: None,
-            sights: BTreeMap::new(),
-            probe_faults: Default::default(),
+        let report = |member: MemberId, domain: &String| {
+            Report::empty(member, domain, Stamp { boot: BootId(0), moment: 0 })
         };
         let reports =
             members.iter().zip(domains).map(|(member, domain)| (*member, (report(*member, domain), Mono(0))));
@@ -150,9 +144,7 @@ impl Patient {
             }
             *at = now;
         }
-        self.memory.fresh_powers.clear();
-        if let Some(power) = self.power {
-            self.memory.fresh_powers.insert(name.clone(), power);
-        }
+        self.memory.judged_at = now;
+        self.memory.take_power(name.clone(), self.power, Millis(0), now);
     }
 }

@@ -143,7 +143,7 @@ impl<'a> World<'a> {
             Timer::Stale(node, member, turn) => {
                 let (now, Some(eye)) = (self.now, self.eye(node, member)) else { return };
                 if let (Some(since), Some(local)) = (eye.stale.filter(|_| eye.turn == turn), &mut eye.local) {
-                    local.change(&Change::WriteStale { age: now.since(since) }, false, now);
+                    local.change(&Change::WriteStale { age: now.since(since) }, false);
                     self.judge(node);
                 }
             }
@@ -175,7 +175,7 @@ impl<'a> World<'a> {
         let Some((since, never)) = eye.quiet.filter(|_| eye.turn == turn) else { return };
         let change = if never { Change::NeverHeard { since } } else { Change::Silent { since } };
         let local = eye.local.get_or_insert_with(|| Local::new(has_probe, now));
-        if local.change(&change, has_probe, now) {
+        if local.change(&change, has_probe) {
             self.file(now + asking, Timer::Answered(node, member, turn));
         }
         self.recount_eye(node, member);
@@ -184,7 +184,7 @@ impl<'a> World<'a> {
     }
 
     fn answered(&mut self, node: u32, member: u8, turn: u32) {
-        let (now, Some(eye)) = (self.now, self.eye(node, member)) else { return };
+        let Some(eye) = self.eye(node, member) else { return };
         if eye.turn != turn {
             return;
         }
@@ -192,7 +192,7 @@ impl<'a> World<'a> {
         eye.assumed = eye.asked.is_none();
         let answers = eye.asked.unwrap_or(Some(false));
         if let Some(local) = &mut eye.local {
-            local.answered(answers, now);
+            local.answered(answers);
         }
         self.judge(node);
     }
@@ -232,11 +232,11 @@ impl<'a> World<'a> {
             }
             What::WriteFresh => self.change(node, member, &Change::WriteFresh, |eye| eye.stale = None),
             What::Asked(answers) => {
-                let (now, Some(eye)) = (self.now, self.eye(node, member)) else { return };
+                let Some(eye) = self.eye(node, member) else { return };
                 eye.asked = Some(answers);
                 if let (true, Some(local)) = (eye.done, &mut eye.local) {
                     eye.assumed = false;
-                    local.answered(answers, now);
+                    local.answered(answers);
                     self.judge(node);
                 }
             }
@@ -277,7 +277,7 @@ impl<'a> World<'a> {
         let (now, has_probe) = (self.now, self.standing(node).is_some_and(|standing| standing.has_probe));
         self.change_eye(node, member, |eye| {
             edit(eye);
-            eye.local.get_or_insert_with(|| Local::new(has_probe, now)).change(change, has_probe, now);
+            eye.local.get_or_insert_with(|| Local::new(has_probe, now)).change(change, has_probe);
         });
         if self.eye(node, member).is_some_and(|eye| !eye.is_troubled()) {
             self.come_back(node);

@@ -109,30 +109,31 @@ impl Round {
 }
 
 impl Rounds {
-    /// Follows the inventory and what is heard. Returns what the log should say.
-    pub(crate) fn follow(&mut self, state: &ClusterState, memory: &Memory, now: Mono) -> Vec<Step> {
-        self.levels.retain(|(node, level), round| {
-            state.nodes.get(node).is_some_and(|record| record.node.fencing.get(*level) == Some(&round.device))
-        });
-        let mut steps = vec![];
-        for (node, record) in &state.nodes {
-            for (level, device) in record.node.fencing.iter().enumerate().filter(|(_, it)| it.is_agent()) {
-                let round = self
-                    .levels
-                    .entry((node.clone(), level))
-                    .or_insert_with(|| Round::new(device.clone(), now));
-                round.notice(memory.is_heard(node, now), record.wiring(level), now);
-                if let Some(wiring) = round.found {
-                    steps.push(Step::Wired {
-                        node: node.clone(),
-                        level,
-                        device: Box::new(device.clone()),
-                        wiring,
-                    });
-                }
-            }
+    /// Follows the description of a node; `None`: it was deleted.
+    pub(crate) fn describe(&mut self, node: &NodeId, record: Option<&NodeRecord>, now: Mono) {
+        let devices = record.map_or(&[][..], |record| &record.node.fencing);
+        let known = self.levels.range((node.clone(), 0)..=(node.clone(), usize::MAX));
+        let changed = known.filter(|((_, level), round)| devices.get(*level) != Some(&round.device));
+        for key in changed.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.levels.remove(&key);
         }
-        steps
+        for (level, device) in devices.iter().enumerate().filter(|(_, it)| it.is_agent()) {
+            self.levels.entry((node.clone(), level)).or_insert_with(|| Round::new(device.clone(), now));
+        }
+    }
+
+    pub(crate) fn levels(&self) -> usize {
+        self.levels.len()
+    }
+
+    /// Follows what is heard. Returns what the log should say.
+    pub(crate) fn follow(&mut self, state: &ClusterState, memory: &Memory, now: Mono) -> Vec<Step> {
+        let step = |((node, level), round): (&(NodeId, usize), &mut Round)| {
+            round.notice(memory.is_heard(node, now), state.nodes.get(node)?.wiring(*level), now);
+            let (wiring, device) = (round.found?, Box::new(round.device.clone()));
+            Some(Step::Wired { node: node.clone(), level: *level, device, wiring })
+        };
+        self.levels.iter_mut().filter_map(step).collect()
     }
 
     /// The level to read next, with a ticket for the answer.

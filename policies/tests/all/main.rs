@@ -1,7 +1,8 @@
 //! What holds of the brain from outside: text scenarios, and properties under any log.
-#![allow(clippy::unwrap_used, clippy::panic, reason = "a test may")]
+#![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test may")]
 
 mod any_log;
+mod large;
 mod properties;
 mod scenarios;
 mod world;

@@ -2,7 +2,7 @@
 
 use crate::words::*;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// The time between two heartbeats of an agent by default; `suspect_after` must leave room for lost ones.
@@ -173,10 +173,11 @@ impl Sight {
         match self {
             Sight::Alive { write_stale: None, few_paths: None, .. } => Meaning::Lives,
             Sight::Alive { .. } => Meaning::Limps,
-            Sight::Silent { kernel, never, .. } => match kernel {
+            // Even if it answers probes: held to be gray, a server whose agent is not installed yet would be fenced while healthy.
+            Sight::Silent { never: true, .. } if !known => Meaning::Unclear,
+            Sight::Silent { kernel, .. } => match kernel {
                 Kernel::Asking => Meaning::Unclear,
                 Kernel::Answers => Meaning::Limps,
-                Kernel::Mute | Kernel::NoProbe if *never && !known => Meaning::Unclear,
                 Kernel::Mute | Kernel::NoProbe => Meaning::Dead,
             },
             Sight::Gasped(LastGasp::Panic) => Meaning::Dead,
@@ -263,10 +264,32 @@ pub struct Report {
     pub domain: String,
     /// Set if the member does not trust its own eyes; its observations then do not count.
     pub doubt: Option<SelfDoubt>,
-    /// Every node that it watches.
+    /// Every node that it watches, unless `series.partial`.
     pub sights: BTreeMap<NodeId, Sight>,
     #[serde(default, skip_serializing_if = "ProbeFaults::is_empty")]
     pub probe_faults: ProbeFaults,
+    #[serde(default)]
+    pub series: Series,
+}
+
+impl Report {
+    pub fn empty(member: MemberId, domain: &str, written: Stamp) -> Self {
+        let (heard, doubt, sights, probe_faults, series) = Default::default();
+        Report { member, written, heard, domain: domain.to_owned(), doubt, sights, probe_faults, series }
+    }
+}
+
+/// A whole report and the partial ones after it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Series {
+    /// Counts the whole reports of one process.
+    pub number: u64,
+    /// This report has only the sights that changed since the whole one.
+    pub partial: bool,
+    /// Members whose last whole report the writer does not have.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub missed: BTreeSet<MemberId>,
 }
 
 /// What the outlets of a fencing level of the driver `agent` read while the node was heard.

@@ -243,8 +243,8 @@ async fn messages_reach_all_other_members_and_name_their_sender() {
         let message = async {
             loop {
                 let event = cluster.node_mut(id).events.recv().await.unwrap();
-                if let StoreEvent::Message { from, bytes } = event {
-                    return (from, bytes);
+                if let StoreEvent::Message { from } = event {
+                    return (from, cluster.node(id).store.take_messages(from).concat());
                 }
             }
         };

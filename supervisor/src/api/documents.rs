@@ -4,9 +4,9 @@
 //! and make the change.
 
 use super::answers::{Change, Described, ObjectChange};
-use super::change::{Applying, Body};
+use super::change::{Applying, Body, propose};
 use super::compare::{compare, duplicate};
-use super::gate::{Force, gated, propose_gated};
+use super::gate::{Force, gated};
 use super::{ApiState, Code, Problem, diff};
 use crate::agents::Agents;
 use crate::auth::{Caller, Role};
@@ -23,6 +23,8 @@ use std::sync::Arc;
 use utoipa::{IntoParams, ToSchema};
 
 const KINDS: [&str; 4] = ["provider", "node", "instance", "policy"];
+/// Size of a log entry with documents. Lower: more commits. Higher: a member needs longer than a Raft heartbeat to store one.
+const PIECE_BYTES: usize = 96 << 10;
 /// Objects that a conflict names.
 const NAMED_MAX: usize = 5;
 
@@ -164,15 +166,22 @@ struct Prepared {
 }
 
 impl Prepared {
-    async fn new(state: &ApiState, mut documents: Documents) -> Result<Prepared, Problem> {
+    async fn new(state: &ApiState, documents: Documents) -> Result<Prepared, Problem> {
         // What is compared must be the newest state, or "unchanged" may be wrong.
         state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
-        let (mut objects, old) = state.store.read(|committed| {
-            let objects = prepare(committed, &state.seal, &mut documents)?;
-            Ok::<_, Problem>((objects, current(committed, &names(&documents))))
-        })?;
-        let fits = Agents::new(state.seal.clone()).validate(&documents).await;
+        let (committed, seal) = (state.store.read(Clone::clone), state.seal.clone());
+        let prepared =
+            tokio::task::spawn_blocking(move || Prepared::against(&committed, &seal, documents)).await;
+        let prepared =
+            prepared.map_err(|error| Problem::broken(format!("cannot check the documents: {error}")))??;
+        let fits = Agents::new(state.seal.clone()).validate(&prepared.documents).await;
         fits.map_err(|why| Problem::bad_request(why, "nothing was changed"))?;
+        Ok(prepared)
+    }
+
+    fn against(committed: &ClusterState, seal: &Seal, mut documents: Documents) -> Result<Prepared, Problem> {
+        let mut objects = prepare(committed, seal, &mut documents)?;
+        let old = current(committed, &names(&documents));
         let mut keys = diff::between(&old, &documents).map_err(|error| not_compared(&error))?;
         for object in &mut objects {
             object.keys = keys.remove(&object.object).unwrap_or_default();
@@ -193,10 +202,31 @@ impl Prepared {
             return Ok(Json(Described { objects, index: None }));
         }
         objects.iter_mut().filter(|it| it.change == Change::Created).for_each(|it| it.keys.clear());
-        let Json(committed) =
-            propose_gated(state, caller, Command::Describe(Box::new(documents)), force).await?;
+        let mut command = gated(state, caller, Command::Describe(Box::new(documents)), force).await?;
+        stage(state, caller, &mut command).await?;
+        let Json(committed) = propose(state, caller, command).await?;
         Ok(Json(Described { objects, index: Some(committed.index) }))
     }
+}
+
+/// If the command's documents are large, commits them in pieces and leaves in the command the last one, which puts all into force.
+async fn stage(state: &ApiState, caller: &Caller, command: &mut Command) -> Result<(), Problem> {
+    let command = if let Command::Forced { order, .. } = command { &mut **order } else { command };
+    let Command::Describe(documents) = command else { return Ok(()) };
+    if state.store.read(|committed| committed.level.is_first()) {
+        return Ok(());
+    }
+    let mut pieces = std::mem::take(documents).into_pieces(PIECE_BYTES);
+    let (last, mut after) = (pieces.pop().unwrap_or_default(), None);
+    for piece in pieces {
+        let piece = Command::Piece { after, documents: Arc::new(piece), last: false };
+        after = Some(propose(state, caller, piece).await?.index);
+    }
+    *command = match after {
+        None => Command::Describe(Box::new(last)),
+        Some(_) => Command::Piece { after, documents: Arc::new(last), last: true },
+    };
+    Ok(())
 }
 
 fn not_compared(error: &serde_json::Error) -> Problem {

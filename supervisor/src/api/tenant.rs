@@ -125,6 +125,7 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         }
         Command::Note { .. }
         | Command::Describe(_)
+        | Command::Piece { .. }
         | Command::SetPolicy { .. }
         | Command::DeletePolicy { .. }
         | Command::Delete { .. }

@@ -2,18 +2,26 @@
 
 use super::{MetricsError, add, word};
 use policies::{View, Waiting};
-use prometheus::{IntGaugeVec, Opts, Registry};
+use prometheus::{IntCounter, IntGaugeVec, Opts, Registry};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Detection {
     probe_faults: IntGaugeVec,
     unjudged: IntGaugeVec,
+    differences: IntCounter,
 }
 
 impl Detection {
     pub(super) fn new(registry: &Registry) -> Result<Self, MetricsError> {
         let gauges = |name, help| add(registry, IntGaugeVec::new(Opts::new(name, help), &["node", "reason"]));
         Ok(Detection {
+            differences: add(
+                registry,
+                IntCounter::new(
+                    "ha_audit_differences_total",
+                    "Nodes and plans that the periodic full check found overlooked. Anything but 0 is a bug: please report it.",
+                ),
+            )?,
             probe_faults: gauges(
                 "ha_node_probe_fault",
                 "1 if this member cannot use a probe of the node, and why.",
@@ -26,6 +34,7 @@ impl Detection {
     }
 
     pub(crate) fn show(&self, view: &View) {
+        self.differences.inc_by(view.differences.saturating_sub(self.differences.get()));
         self.probe_faults.reset();
         self.unjudged.reset();
         for (name, node) in &view.nodes {

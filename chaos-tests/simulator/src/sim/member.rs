@@ -260,6 +260,10 @@ impl Body {
 async fn show(world: World, mut viewed: watch::Receiver<Arc<View>>) {
     while viewed.changed().await.is_ok() {
         let view = Arc::clone(&viewed.borrow_and_update());
+        if view.differences > 0 {
+            let what = format!("a short pass of {} differs from the full one", view.member);
+            world.with(|inner| inner.court.accuse(inner.now, "audit", what));
+        }
         if view.leads.is_some() {
             world.with(|inner| inner.fact(Fact::Viewed { view }));
         }

@@ -276,7 +276,13 @@ impl World {
     fn feed(&mut self, id: MemberId, input: Input) {
         let now = self.clock(id);
         let Some(member) = self.members.get_mut(&id).filter(|member| member.up) else { return };
-        for output in member.engine.handle(now, input) {
+        let outputs = member.engine.handle(now, input);
+        assert_eq!(
+            member.engine.differences(),
+            0,
+            "a short pass of {id} differs from the full one at {now:?}"
+        );
+        for output in outputs {
             self.carry_out(id, output);
         }
     }
@@ -518,7 +524,7 @@ impl World {
 
 impl Member {
     fn new(id: MemberId, life: u64, now: u64, domain: &str) -> Self {
-        let engine = Engine::new(id, BootId(100 * id.0 + life), domain);
+        let engine = Engine::new(id, BootId(100 * id.0 + life), domain).always_audited();
         let watch = Watch::new(Mono(now + 1_000_000 * id.0));
         let (cut_off, cannot_ask) = (BTreeSet::new(), BTreeMap::new());
         Member {

@@ -36,7 +36,7 @@ pub(super) fn load(world: &mut World, script: &str) -> Result<u64, String> {
                 ["domains", domains @ ..] => {
                     for (member, domain) in world.members.values_mut().zip(domains) {
                         let id = member.engine.view(Now::default()).member;
-                        member.engine = Engine::new(id, BootId(1), domain);
+                        member.engine = Engine::new(id, BootId(1), domain).always_audited();
                     }
                 }
                 words => describe(world, &mut setup, words)?,

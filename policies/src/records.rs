@@ -1,0 +1,232 @@
+//! The map that holds nodes, instances and plans in the state.
+//!
+//! It is cloned in O(1), and it knows which records were written to and which are restless, so that nobody has to look at all
+//! of them. Every record is either indexed or listed as touched: no write can leave an index out of date.
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
+use std::sync::Arc;
+use std::{fmt, iter, ops};
+use vocabulary::NodeId;
+
+/// What [`Records`] indexes.
+pub trait Record: Clone {
+    /// True if the planner or the brakes may have to look at it.
+    fn is_restless(&self) -> bool;
+
+    /// The node by which [`Records::on`] finds it. No two records have the same.
+    fn home(&self) -> Option<&NodeId> {
+        None
+    }
+}
+
+/// Reads, compares and serializes like a `BTreeMap`. The first write after a clone copies one pointer for each record.
+#[derive(Clone)]
+pub struct Records<K, V>(Arc<Inner<K, V>>);
+
+#[derive(Clone)]
+struct Inner<K, V> {
+    all: BTreeMap<K, Arc<V>>,
+    touched: BTreeSet<K>,
+    restless: BTreeSet<K>,
+    by_home: BTreeMap<NodeId, K>,
+}
+
+pub type Iter<'a, K, V> =
+    iter::Map<btree_map::Iter<'a, K, Arc<V>>, fn((&'a K, &'a Arc<V>)) -> (&'a K, &'a V)>;
+
+impl<K: Ord + Clone, V: Record> Records<K, V> {
+    pub fn len(&self) -> usize {
+        self.0.all.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.all.is_empty()
+    }
+
+    pub fn contains_key(&self, key: &K) -> bool {
+        self.0.all.contains_key(key)
+    }
+
+    pub fn get(&self, key: &K) -> Option<&V> {
+        self.0.all.get(key).map(Arc::as_ref)
+    }
+
+    pub fn get_key_value(&self, key: &K) -> Option<(&K, &V)> {
+        self.0.all.get_key_value(key).map(|(key, record)| (key, &**record))
+    }
+
+    pub fn iter(&self) -> Iter<'_, K, V> {
+        self.0.all.iter().map(|(key, record)| (key, record))
+    }
+
+    pub fn keys(&self) -> impl DoubleEndedIterator<Item = &K> + ExactSizeIterator + Clone {
+        self.0.all.keys()
+    }
+
+    pub fn values(&self) -> impl DoubleEndedIterator<Item = &V> + ExactSizeIterator + Clone {
+        self.0.all.values().map(Arc::as_ref)
+    }
+
+    /// In the order of their keys.
+    pub fn restless(&self) -> impl Iterator<Item = &V> {
+        let keys = self.0.restless.union(&self.0.touched);
+        keys.filter_map(|key| self.get(key)).filter(|record| record.is_restless())
+    }
+
+    pub fn on(&self, node: &NodeId) -> Option<&V> {
+        let keys = self.0.by_home.get(node).into_iter().chain(&self.0.touched);
+        keys.filter_map(|key| self.get(key)).find(|record| record.home() == Some(node))
+    }
+
+    pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.touch(key).get_mut(key).map(Arc::make_mut)
+    }
+
+    pub fn insert(&mut self, key: K, record: V) {
+        self.touch(&key).insert(key, Arc::new(record));
+    }
+
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        self.touch(key).remove(key).map(Arc::unwrap_or_clone)
+    }
+
+    /// Touches all of them: lookups by index are slow until the next entry is applied.
+    pub fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
+        let inner = Arc::make_mut(&mut self.0);
+        inner.touched.extend(inner.all.keys().cloned());
+        inner.restless.clear();
+        inner.by_home.clear();
+        inner.all.values_mut().map(Arc::make_mut)
+    }
+
+    fn touch(&mut self, key: &K) -> &mut BTreeMap<K, Arc<V>> {
+        let inner = Arc::make_mut(&mut self.0);
+        if inner.touched.insert(key.clone()) {
+            inner.restless.remove(key);
+            if let Some(home) = inner.all.get(key).and_then(|record| record.home()) {
+                inner.by_home.remove(home);
+            }
+        }
+        &mut inner.all
+    }
+
+    /// Indexes the touched records again. Returns their keys, also of those that were removed.
+    pub(crate) fn settle(&mut self) -> BTreeSet<K> {
+        if self.0.touched.is_empty() {
+            return BTreeSet::new();
+        }
+        let inner = Arc::make_mut(&mut self.0);
+        for (key, record) in inner.touched.iter().filter_map(|key| inner.all.get_key_value(key)) {
+            inner.restless.extend(record.is_restless().then(|| key.clone()));
+            inner.by_home.extend(record.home().map(|home| (home.clone(), key.clone())));
+        }
+        std::mem::take(&mut inner.touched)
+    }
+}
+
+impl<K, V> Default for Records<K, V> {
+    fn default() -> Self {
+        let (touched, restless) = (BTreeSet::new(), BTreeSet::new());
+        Records(Arc::new(Inner { all: BTreeMap::new(), touched, restless, by_home: BTreeMap::new() }))
+    }
+}
+
+impl<K: PartialEq, V: Eq> PartialEq for Records<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.all == other.0.all
+    }
+}
+
+impl<K: Eq, V: Eq> Eq for Records<K, V> {}
+
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for Records<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.all.fmt(f)
+    }
+}
+
+impl<K: Ord, V> ops::Index<&K> for Records<K, V> {
+    type Output = V;
+    fn index(&self, key: &K) -> &V {
+        self.0.all.index(key)
+    }
+}
+
+impl<'a, K: Ord + Clone, V: Record> IntoIterator for &'a Records<K, V> {
+    type Item = (&'a K, &'a V);
+    type IntoIter = Iter<'a, K, V>;
+    fn into_iter(self) -> Self::IntoIter {
+        self.iter()
+    }
+}
+
+impl<K: Ord + Clone, V: Record> Extend<(K, V)> for Records<K, V> {
+    fn extend<I: IntoIterator<Item = (K, V)>>(&mut self, records: I) {
+        records.into_iter().for_each(|(key, record)| self.insert(key, record));
+    }
+}
+
+impl<K: Serialize, V: Serialize> Serialize for Records<K, V> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.0.all.serialize(serializer)
+    }
+}
+
+impl<'de, K: Ord + Clone + Deserialize<'de>, V: Record + Deserialize<'de>> Deserialize<'de>
+    for Records<K, V>
+{
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut records = Records::default();
+        records.extend(BTreeMap::<K, V>::deserialize(deserializer)?);
+        records.settle();
+        Ok(records)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    impl Record for (NodeId, bool) {
+        fn is_restless(&self) -> bool {
+            self.1
+        }
+        fn home(&self) -> Option<&NodeId> {
+            Some(&self.0)
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn indexes_and_clones_agree_with_a_plain_map(
+            writes in prop::collection::vec((0..5u8, 0..4u8, 0..6u8, any::<bool>()), 0..60)
+        ) {
+            let node = |number: u8| format!("n{number}").parse::<NodeId>().unwrap();
+            let (mut records, mut plain) = (Records::default(), BTreeMap::<u8, (NodeId, bool)>::new());
+            let mut settled = plain.clone();
+            for (write, key, home, flag) in writes {
+                let (copy, record) = ((records.clone(), plain.clone()), (node(home), flag));
+                match write {
+                    0 | 1 if plain.values().any(|it| it.0 == record.0) => {}
+                    0 => {
+                        records.insert(key, record.clone());
+                        plain.insert(key, record);
+                    }
+                    1 => records.get_mut(&key).into_iter().chain(plain.get_mut(&key)).for_each(|it| *it = record.clone()),
+                    2 => prop_assert_eq!(records.remove(&key), plain.remove(&key)),
+                    3 => records.values_mut().chain(plain.values_mut()).for_each(|it| it.1 = flag),
+                    _ => {
+                        let touched = records.settle();
+                        prop_assert!((0..4).all(|key| touched.contains(&key) || settled.get(&key) == plain.get(&key)));
+                        settled = plain.clone();
+                    }
+                }
+                prop_assert!(records.iter().eq(&plain) && copy.0.iter().eq(&copy.1));
+                prop_assert!(records.restless().eq(plain.values().filter(|it| it.1)));
+                prop_assert!((0..6).map(node).all(|home| records.on(&home) == plain.values().find(|it| it.0 == home)));
+            }
+        }
+    }
+}

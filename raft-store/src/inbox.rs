@@ -1,0 +1,43 @@
+//! Messages from other members that wait to be read. A reader that is late loses the oldest, so it never stays behind.
+
+use policies::MemberId;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Mutex, PoisonError};
+
+/// Messages kept from one member. Lower: a short stall loses a whole report, which then has to be asked for. Higher: more memory.
+const WAITING_MAX: usize = 16;
+
+#[derive(Debug, Default)]
+pub(crate) struct Inbox(Mutex<BTreeMap<MemberId, VecDeque<Vec<u8>>>>);
+
+impl Inbox {
+    /// True if it is the only one that waits from this member, so the reader has to be told.
+    pub(crate) fn put(&self, from: MemberId, message: Vec<u8>) -> bool {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let waiting = all.entry(from).or_default();
+        if waiting.len() == WAITING_MAX {
+            waiting.pop_front();
+        }
+        waiting.push_back(message);
+        waiting.len() == 1
+    }
+
+    pub(crate) fn take(&self, from: MemberId) -> VecDeque<Vec<u8>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&from).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_late_reader_is_told_once_and_gets_the_newest_of_each_member() {
+        let (inbox, loud, quiet) = (Inbox::default(), MemberId(2), MemberId(3));
+        assert!(inbox.put(quiet, vec![0]));
+        assert_eq!((0..100).filter(|number| inbox.put(loud, vec![*number])).count(), 1);
+        assert!(inbox.take(loud).into_iter().flatten().eq(84..100));
+        assert_eq!(inbox.take(quiet), [[0]]);
+        assert!(inbox.put(loud, vec![0]));
+    }
+}
