@@ -7,6 +7,7 @@ use crate::plan::*;
 use crate::policy::STRIKES_KEPT_MAX;
 use crate::state::*;
 use std::collections::BTreeSet;
+use vocabulary::plural::counted;
 use vocabulary::words::*;
 use vocabulary::{Action, Capabilities, Outcome};
 
@@ -44,7 +45,7 @@ impl Story {
         let more = told.len() - shown.len();
         told.truncate(shown.len());
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        self.tell(shown, format!("protected by another policy now: {}{more}", told.join(", ")));
+        self.tell(shown, format!("policy changed for: {}{more}", told.join(", ")));
     }
 }
 
@@ -89,7 +90,10 @@ impl ClusterState {
         self.applied = index;
         let needs = proposal.command.needs();
         if needs > self.level {
-            let why = format!("it needs cluster level {needs}, and the cluster is at level {}", self.level);
+            let why = format!(
+                "it needs cluster level {needs}, and the cluster is at level {}; upgrade all members first",
+                self.level
+            );
             return Err(Rejected::BadValue { what: "the command".to_owned(), why });
         }
         let mut story = Story { index, at: proposal.at, events: vec![] };
@@ -99,7 +103,7 @@ impl ClusterState {
 
     fn obey(&mut self, story: &mut Story, by: &str, command: &Command) -> Result<(), Rejected> {
         match command {
-            Command::Note { text } => story.tell(&[], format!("{by} notes: {text}")),
+            Command::Note { text } => story.tell(&[], format!("{by}: {text}")),
             Command::Describe(documents) => {
                 let mut next = self.clone();
                 story.events = next.describe(story.index, story.at, by, documents)?;
@@ -118,8 +122,8 @@ impl ClusterState {
             Command::Delete { what, reason } => self.delete(story, what, Order::new(by, reason, story.at))?,
             Command::Forced { order, gaps } => {
                 if !order.can_be_forced() {
-                    let what = "a forced order".to_owned();
-                    let why = "only what may take cover away can be forced".to_owned();
+                    let what = "forced command".to_owned();
+                    let why = "only a command that can reduce coverage can be forced".to_owned();
                     return Err(Rejected::BadValue { what, why });
                 }
                 self.obey(story, by, order)?;
@@ -128,7 +132,7 @@ impl ClusterState {
                 let about: Vec<String> = about.into_iter().take(ABOUT_MAX).collect();
                 story.tell(
                     &about,
-                    format!("{by} forced this, although it takes cover away: {}", gaps.join("; ")),
+                    format!("{by} forced this change, although it reduces coverage: {}", gaps.join("; ")),
                 );
             }
             Command::SetPolicy { name, policy, check, reason } => {
@@ -156,7 +160,7 @@ impl ClusterState {
                 self.staged.clear();
                 let epoch = LeaderEpoch(story.index.0);
                 self.leadership = Some(Leadership { epoch, member: *member, boot: *boot });
-                story.tell(&[format!("member/{member}")], format!("{member} leads as {epoch}"));
+                story.tell(&[format!("member/{member}")], format!("{member} became leader ({epoch})"));
             }
             Command::Cancel { plan, reason } => self.cancel(story, by, *plan, reason)?,
             Command::Cordon { .. }
@@ -192,7 +196,7 @@ impl ClusterState {
             Step::Judge { node, verdict, evidence } => self.judge(story, node, verdict, evidence)?,
             Step::Withhold { node, why } => {
                 self.node_mut(node)?.withheld = Some(why.clone());
-                story.tell(&[node_key(node)], format!("{node} is not acted on: {why}"));
+                story.tell(&[node_key(node)], format!("no action taken on {node}: {why}"));
             }
             Step::Begin(decision) => self.draft(story, decision)?,
             Step::Replace { plan, decision } => self.replace(story, *plan, decision)?,
@@ -206,7 +210,7 @@ impl ClusterState {
                 plan.stuck.clone_from(why);
                 let text = match why {
                     Some(why) => format!("failover {} is stuck: {why}", plan.id),
-                    None => format!("failover {} goes on", plan.id),
+                    None => format!("failover {} is no longer stuck", plan.id),
                 };
                 story.tell(&plan_keys(plan), text);
             }
@@ -216,8 +220,9 @@ impl ClusterState {
                     return Err(Rejected::NothingLapsed);
                 }
                 let Order { by, reason, .. } = order;
+                story.tell(&[], format!("the cluster is armed again: the disarm by {by} expired ({reason})"));
+                // Replicated state: every release must write the same bytes.
                 let reason = format!("the time is over for which {by} disarmed it ({reason})");
-                story.tell(&[], format!("the cluster is armed again: {reason}"));
                 self.armed = Armed { armed: true, order: Order::new("the cluster", &reason, story.at) };
             }
             Step::Lapse { node: Some(node) } => {
@@ -226,7 +231,7 @@ impl ClusterState {
                     return Err(Rejected::NothingLapsed);
                 };
                 let Order { by, reason, .. } = order;
-                let text = format!("the time is over for which {by} put {node} into maintenance ({reason})");
+                let text = format!("maintenance of {node} expired (set by {by}: {reason})");
                 story.tell(&[node_key(node)], text);
             }
             Step::Cleaned { node } => {
@@ -272,8 +277,8 @@ impl ClusterState {
         let record = self.node_mut(node)?;
         record.found = Some(Box::new(found.clone()));
         let text = match record.mismatch() {
-            None => format!("{node} tells its hardware: nothing declared is missing"),
-            Some(mismatch) => format!("{node} tells its hardware, and it is not as declared: {mismatch}"),
+            None => format!("{node} reported its hardware: nothing declared is missing"),
+            Some(mismatch) => format!("{node} reported hardware that is not as declared: {mismatch}"),
         };
         story.tell(&[node_key(node)], text);
         Ok(())
@@ -294,7 +299,7 @@ impl ClusterState {
         if changed {
             record.withheld = None;
             record.approved = None;
-            story.tell(&[node_key(node)], format!("{node} is judged {verdict} ({evidence})"));
+            story.tell(&[node_key(node)], format!("{node} is judged {} ({evidence})", verdict.in_words()));
         }
         // Nothing was done yet: a failover whose reason is gone is called off (R6).
         let by_health = |plan: &&Plan| match plan.decision.cause {
@@ -304,8 +309,7 @@ impl ClusterState {
         let plan = self.plan_of_node(node).filter(|plan| plan.phase == Phase::Reserved).filter(by_health);
         match plan.map(|plan| (plan.id, plan.decision.from == *node)) {
             Some((id, true)) if *verdict == Verdict::Healthy => {
-                let text =
-                    format!("failover {id} is called off: {node} is healthy again, nothing was done yet");
+                let text = format!("failover {id} cancelled: {node} recovered before any action was taken");
                 self.call_off(story, id, text)
             }
             Some(_) | None => Ok(()),
@@ -323,7 +327,7 @@ impl ClusterState {
     fn check_in_flight(&self, decision: &Decision) -> Result<(), Rejected> {
         let (now, brakes) = (self.fences_in_flight(), &self.policy(&decision.policy.0)?.policy.brakes);
         at_a_time(now, brakes).map_err(|_| {
-            let (what, max) = ("fences under way".to_owned(), u64::from(brakes.fences_in_flight_max));
+            let (what, max) = ("fences in progress".to_owned(), u64::from(brakes.fences_in_flight_max));
             Rejected::TooMany { what, now: u64::from(now) + 1, max }
         })
     }
@@ -343,14 +347,14 @@ impl ClusterState {
         }
         if plan.decision.spare.as_ref() != Some(&decision.from) || plan.decision.instance != decision.instance
         {
-            let action = format!("move {:?} on from {}", decision.instance, decision.from);
+            let action = format!("move {:?} from {}", decision.instance, decision.from);
             return Err(Rejected::NotAStep { plan: old, action });
         }
         let mut next = self.clone();
         if let Some(plan) = next.plans.get_mut(&old) {
             enter(plan, Phase::Replaced, story.at);
             plan.stuck = None;
-            let text = format!("failover {old} gives {} up: {}", decision.from, decision.cause);
+            let text = format!("failover {old} gives up on {}: {}", decision.from, decision.cause);
             story.tell(&plan_keys(plan), text);
         }
         // What was believed of it while it was a spare counts no longer.
@@ -392,8 +396,8 @@ impl ClusterState {
                 Epoch(next.ok_or_else(|| Rejected::TooMany { what: what(), now: max, max })?)
             }
             (None, None) => Epoch(0),
-            (Some(_), None) => return Err(not_there("spare in the decision about", &decision.from)),
-            (None, Some(_)) => return Err(not_there("instance in the decision about", &decision.from)),
+            (Some(_), None) => return Err(not_there("spare in the decision for", &decision.from)),
+            (None, Some(_)) => return Err(not_there("instance in the decision for", &decision.from)),
         };
         let id = PlanId(story.index.0);
         let record = self.node_mut(&decision.from)?;
@@ -420,7 +424,7 @@ impl ClusterState {
                     decision.from, decision.cause
                 )
             }
-            (_, _) => format!("failover {id}: {} is fenced ({})", decision.from, decision.cause),
+            (_, _) => format!("failover {id}: fencing {} ({})", decision.from, decision.cause),
         };
         story.tell(&plan_keys(&plan), text);
         self.plans.insert(id, plan);
@@ -518,14 +522,15 @@ impl ClusterState {
         }
         intent.end = Some((outcome.clone(), at));
         let took = at.since(intent.at);
-        let done = if intent.is_unproven() { "asked, not provable here" } else { "done" };
+        let done = if intent.is_unproven() { "requested, but cannot be verified" } else { "done" };
         let end = intent.trouble().map_or_else(|| done.to_owned(), |trouble| format!("failed: {trouble}"));
         story.tell(&keys, format!("{what}{} {end} ({token}, {took})", intent.action));
         let action = intent.action.clone();
         if let Some((record, backup, _)) = self.backup_intent(token).filter(|(_, backup, _)| backup.is_over())
         {
-            let (name, kept, of) = (&record.instance.name, backup.kept(), backup.actions.len());
-            story.tell(&keys, format!("backup {} of {name} is over: {kept} of {of} volumes kept", backup.id));
+            let (name, kept, of) =
+                (&record.instance.name, backup.kept(), counted(backup.actions.len(), "volume"));
+            story.tell(&keys, format!("backup {} of {name} finished: {kept} of {of} saved", backup.id));
         }
         if let Action::Clean { node, .. } = action { self.cleaning_ended(story, &node) } else { Ok(()) }
     }
@@ -573,7 +578,7 @@ impl ClusterState {
         plan.stuck = None;
         enter(plan, if instance.is_some() { Phase::Moving } else { Phase::Done }, story.at);
         let keys = plan_keys(plan);
-        story.tell(&keys, format!("failover {id}: {from} can touch nothing any more: {proof}"));
+        story.tell(&keys, format!("failover {id}: {from} is fenced: {proof}"));
         let record = self.node_mut(&from)?;
         record.state = NodeState::Quarantined { plan: id, proof, unclean: None };
         record.fence_order = None;
@@ -588,7 +593,8 @@ impl ClusterState {
                 record.epoch = epoch;
                 record.evacuate = None;
             }
-            story.tell(&keys, format!("failover {id}: {instance} now belongs to {spare} in {epoch}"));
+            story
+                .tell(&keys, format!("failover {id}: {instance} is now assigned to {spare} (epoch {epoch})"));
         }
         Ok(())
     }
@@ -600,7 +606,7 @@ impl ClusterState {
         }
         // It was heard when its time was up, and is being switched off by now: both were on their way into the log.
         if plan.is_restarting() {
-            return Err(Rejected::NotAStep { plan: id, action: format!("end, for {seen}") });
+            return Err(Rejected::NotAStep { plan: id, action: format!("finish ({seen})") });
         }
         enter(plan, Phase::Done, story.at);
         plan.stuck = None;

@@ -50,7 +50,7 @@ impl ClusterState {
             return Err(Rejected::PlanExists { what, plan: plan.id });
         }
         if record.instance.volumes.is_empty() {
-            let why = "it has no volumes that could be kept".to_owned();
+            let why = "it has no volumes to back up".to_owned();
             return Err(Rejected::BadValue { what, why });
         }
         let policy = &record.policy;
@@ -58,7 +58,7 @@ impl ClusterState {
         let keep = of_policy.policy.backups.kept;
         if keep == 0 {
             let why = format!(
-                "policy {policy} keeps no backups; `hactl policy set {policy} backups.kept=3 --reason ...` keeps three"
+                "policy {policy} keeps no backups; enable them with `hactl policy set {policy} backups.kept=3 --reason ...`"
             );
             return Err(Rejected::BadValue { what, why });
         }
@@ -71,7 +71,7 @@ impl ClusterState {
         }
         let now = self.instances.values().filter(|record| record.backing_up().is_some()).count() as u64;
         if now >= BACKUPS_IN_FLIGHT_MAX {
-            let what = "backups under way (`--wait` waits for the end of one)".to_owned();
+            let what = "backups in progress (use `--wait` to run them in turn)".to_owned();
             return Err(Rejected::TooMany { what, now: now + 1, max: BACKUPS_IN_FLIGHT_MAX });
         }
         let id = BackupId(story.index.0);
@@ -84,7 +84,7 @@ impl ClusterState {
             keep,
         };
         let actions: Vec<Action> = record.instance.volumes.iter().map(action).collect();
-        story.tell(&[what], format!("{by} ordered backup {id} of {name}: {reason}"));
+        story.tell(&[what], format!("{by} requested backup {id} of {name}: {reason}"));
         let record = self.instances.get_mut(name).ok_or_else(|| not_there("instance", name))?;
         record.backups.push(Backup { id, order: Order::new(by, reason, story.at), actions, intents: vec![] });
         record.backups.drain(..record.backups.len().saturating_sub(BACKUPS_KEPT_MAX));
@@ -101,7 +101,7 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let record = self.instances.get_mut(name).ok_or_else(|| not_there("instance", name))?;
         let mut backups = record.backups.iter_mut();
-        let no_step = || not_there("backup that is to", action);
+        let no_step = || not_there("backup with the step:", action);
         let backup = backups.find(|it| it.actions.contains(action)).ok_or_else(no_step)?;
         if let Some(known) = backup.intents.iter().find(|intent| intent.action == *action) {
             return Err(Rejected::AlreadyIntended { action: action.to_string(), token: known.token });

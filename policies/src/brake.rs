@@ -8,6 +8,7 @@ use crate::sights::Sights;
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use crate::waiting::Waiting;
 use std::collections::{BTreeMap, BTreeSet};
+use vocabulary::plural::counted;
 use vocabulary::words::*;
 
 /// What the gates count, for the whole cluster, taken once for all decisions of a moment.
@@ -67,7 +68,7 @@ impl<'a> Standing<'a> {
         let mut gates = vec![];
         let mut passed = |name: &str, found: String| gates.push(Gate { name: name.to_owned(), found });
         if ordered {
-            passed("order", "an operator ordered it".to_owned());
+            passed("order", "requested by an operator".to_owned());
         } else {
             let armed = &self.state.armed;
             if !armed.armed {
@@ -86,8 +87,8 @@ impl<'a> Standing<'a> {
         }
         let (in_flight, begun) = (self.in_flight, self.begun);
         limits(in_flight, begun, brakes)?;
-        passed("fences in flight", format!("{in_flight} of at most {}", brakes.fences_in_flight_max));
-        passed("fences in ten minutes", format!("{begun} of at most {}", brakes.fences_per_10min_max));
+        passed("fences in flight", format!("{in_flight} (limit {})", brakes.fences_in_flight_max));
+        passed("fences in ten minutes", format!("{begun} (limit {})", brakes.fences_per_10min_max));
         Ok(gates)
     }
 
@@ -147,7 +148,7 @@ pub(crate) fn hold_above<T: AsRef<str>>(
             let place = format!("{} {}", kind.as_ref(), name.as_ref());
             Err(Waiting::Hold { place, failed: *failed, max, common: None })
         }
-        None => Ok(format!("{all} of at most {} nodes failed", brakes.hold_above_failed)),
+        None => Ok(format!("{} failed (limit {})", counted(all, "node"), brakes.hold_above_failed)),
     }
 }
 

@@ -37,8 +37,8 @@ impl ClusterState {
         node: &NodeId,
     ) -> Result<(), Rejected> {
         let record = self.node_mut(node)?;
-        let action = record.claimer().ok_or_else(|| wrong_state(record, "a cloud's, and a spare"))?;
-        let text = format!("{action}, for it is a spare ({})", story.index);
+        let action = record.claimer().ok_or_else(|| wrong_state(record, "a spare managed by a cloud"))?;
+        let text = format!("{action} as a spare ({})", story.index);
         let order = Order::new("the cluster", "it is a spare", story.at);
         record.begin(story, leader, order, action, text)
     }

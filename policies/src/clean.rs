@@ -43,10 +43,10 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let record = self.node_mut(node)?;
         let (NodeState::Cleaning { order, .. }, Some(action)) = (&record.state, record.cleaner()) else {
-            return Err(wrong_state(record, "released, and a cloud's"));
+            return Err(wrong_state(record, "a released node managed by a cloud"));
         };
         let order = order.clone();
-        let text = format!("{action}, as {} has released it ({})", order.by, story.index);
+        let text = format!("{action}, released by {} ({})", order.by, story.index);
         record.begin(story, leader, order, action, text)
     }
 

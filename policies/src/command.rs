@@ -449,7 +449,7 @@ pub enum Rejected {
     BadPolicy { name: PolicyId, why: BadPolicy },
     /// Compare-and-set found another version.
     #[error(
-        "policy {name} was changed since you read it: you checked for {expected}, it is at {found}; read it again"
+        "policy {name} has changed since you read it (expected version {expected}, found {found}); read it again"
     )]
     PolicyChanged {
         name: PolicyId,
@@ -460,23 +460,23 @@ pub enum Rejected {
     },
     /// Two policies apply to one instance, and neither is more specific.
     #[error(
-        "instance {instance} is matched by policy {first} and policy {second}, and neither is more specific: name one of them in the instance, or give one of them another label or a tenant in its [applies]"
+        "policies {first} and {second} both match instance {instance}, and neither is more specific; set `policy` in the instance, or add a label or tenant to [applies] in one of them"
     )]
     Ambiguous { instance: InstanceId, first: PolicyId, second: PolicyId },
     /// Two objects claim the same thing.
     #[error("{what} is claimed by both {first} and {second}")]
     Conflict { what: String, first: String, second: String },
     /// A described thing cannot change while something depends on it.
-    #[error("{what} cannot change now: {why}")]
+    #[error("cannot change {what}: {why}")]
     InUse { what: String, why: String },
     /// A limit of the replicated state.
-    #[error("{what}: {now} of at most {max}")]
+    #[error("too many {what}: {now}, limit {max}")]
     TooMany { what: String, now: u64, max: u64 },
     /// A leadership that is over (R10).
-    #[error("the leadership {given} is over; {newest} leads")]
+    #[error("the leader has changed (from {given} to {newest})")]
     OldLeadership { given: LeaderEpoch, newest: LeaderEpoch },
     /// One plan per instance, per node and per spare (R7).
-    #[error("{what} already takes part in failover {plan}")]
+    #[error("{what} is already part of failover {plan}; see `hactl failover show {plan}`")]
     PlanExists {
         /// The node or instance.
         what: String,
@@ -486,13 +486,13 @@ pub enum Rejected {
     #[error("{node} is {found}, not {wanted}")]
     WrongState { node: NodeId, found: String, wanted: String },
     /// The plan is not in the phase that the step belongs to.
-    #[error("failover {plan} is {phase}: too late or too early for this")]
+    #[error("not possible while failover {plan} is in phase {phase}; see `hactl failover show {plan}`")]
     WrongPhase { plan: PlanId, phase: Phase },
     /// The step is not one of this plan.
     #[error("`{action}` is not a step of failover {plan} in this phase")]
     NotAStep { plan: PlanId, action: String },
     /// Cancelled too late (R6).
-    #[error("failover {plan} is past the point of no return: it began to cut the node off at {fence}")]
+    #[error("failover {plan} is past the point of no return: it began to stop or fence the node at {fence}")]
     PointOfNoReturn { plan: PlanId, fence: LogIndex },
     /// The proof that later steps need is not there (R3).
     #[error("failover {plan}: {missing}")]
@@ -501,10 +501,10 @@ pub enum Rejected {
     #[error("the cluster is disarmed")]
     NotArmed,
     /// No order of this kind has a time that is over, by the proposer's clock.
-    #[error("no such order has run out")]
+    #[error("the disarm or maintenance period is not set or has not expired")]
     NothingLapsed,
     /// The same step is recorded and has not ended.
-    #[error("`{action}` is already under way as {token}")]
+    #[error("`{action}` is already in progress ({token}); wait for it to finish")]
     AlreadyIntended { action: String, token: LogIndex },
     /// A value that can never be right.
     #[error("{what}: {why}")]
@@ -513,7 +513,7 @@ pub enum Rejected {
         /// What is wrong, and what would be right.
         why: String,
     },
-    #[error("the intent {token} has ended already")]
+    #[error("step {token} has already finished")]
     EndedAlready { token: LogIndex },
 }
 

@@ -23,7 +23,7 @@ const WORDS: [(Concession, &str); 3] =
 
 /// Why a text is not a concession.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} cannot be given up; did you mean {nearest:?}?")]
+#[error("{text:?} is not a rule that can be given up; did you mean {nearest:?}?")]
 pub struct BadConcession {
     text: String,
     nearest: String,
@@ -84,7 +84,7 @@ mod tests {
         let told = gates(&engine, LATER);
         assert_eq!(told, ["wishes: no spare fits without giving up differs_in"]);
         let others = decided(&engine, LATER).unwrap().runners_up;
-        let also = "fits, but shares 1 failure domains with n1, giving up differs_in";
+        let also = "fits, but shares 1 failure domain with n1, giving up differs_in";
         assert_eq!(others, [("s2".parse().unwrap(), also.to_owned())]);
         let text = text.replace("r1", "r2");
         commit(&mut engine, Command::Describe(Box::new(toml::from_str(&text).unwrap())));
@@ -95,7 +95,10 @@ mod tests {
     fn what_cannot_be_given_up_or_is_given_up_twice_is_refused() {
         let policy = Policy::presets().remove(1).1;
         let why = |value: &str| policy.with([("spares.give_up", value)]).unwrap_err().to_string();
-        assert!(why("difers_in").contains("\"difers_in\" cannot be given up; did you mean \"differs_in\"?"));
-        assert_eq!(why("labels,strikes,labels"), "spares.give_up: labels is given up twice");
+        assert!(
+            why("difers_in")
+                .contains("\"difers_in\" is not a rule that can be given up; did you mean \"differs_in\"?")
+        );
+        assert_eq!(why("labels,strikes,labels"), "spares.give_up: labels is listed twice");
     }
 }

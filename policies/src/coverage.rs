@@ -93,12 +93,15 @@ impl std::fmt::Display for Held {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Held::Brake { policy, key, failed, max } => {
-                write!(f, "{failed} nodes would have failed, and {key} of policy {policy} is {max}")
+                write!(
+                    f,
+                    "{failed} nodes would be down at once; automatic fencing stops above {max} ({key} in policy {policy})"
+                )
             }
             Held::Doubt { silent, watched } => {
                 write!(
                     f,
-                    "{silent} of {watched} nodes would be silent, and the members would doubt themselves"
+                    "{silent} of {watched} nodes would be silent; the members would suspect their own network and not fence"
                 )
             }
         }
@@ -491,7 +494,7 @@ pub(crate) mod tests {
             told(&state),
             [
                 "db: uncovered: no spare fits; s1: label gpu=yes is missing",
-                "web: uncovered: n2 is in maintenance (DIMMs): hands off",
+                "web: uncovered: n2 is in maintenance (DIMMs); automatic failover is off",
                 "rack/r1: db->none web->none"
             ]
         );

@@ -48,18 +48,21 @@ impl ClusterState {
         match &record.state {
             NodeState::Spare => {}
             NodeState::Active { instance } => {
-                return in_use(format!("it carries {instance}; move that away or delete it first"));
+                return in_use(format!("it runs {instance}; move or delete that instance first"));
             }
             NodeState::Quarantined { .. } => {
                 return in_use(match self.instance_on(name) {
-                    Some(record) => format!("{} still belongs to it", record.instance.name),
+                    Some(record) => format!(
+                        "{} is still assigned to it; move or delete that instance first",
+                        record.instance.name
+                    ),
                     None => "it is quarantined; cordon it, release it, and delete it once it is a spare"
                         .to_owned(),
                 });
             }
             NodeState::Cleaning { .. } => {
                 return in_use(
-                    "it is being cleaned, or an older command may still hit it; it can go once it is a spare"
+                    "it is being cleaned, or an earlier command may still take effect; delete it once it is a spare"
                         .to_owned(),
                 );
             }
@@ -68,10 +71,16 @@ impl ClusterState {
             }
         }
         if let Some(order) = &record.fence_order {
-            return in_use(format!("{} ordered to fence it ({})", order.by, order.reason));
+            return in_use(format!(
+                "a fence requested by {} is pending ({}); wait for it to finish",
+                order.by, order.reason
+            ));
         }
         if let Some(by_hand) = record.open() {
-            return in_use(format!("{} ordered to {}", by_hand.order.by, by_hand.intent.action));
+            return in_use(format!(
+                "a request by {} is in progress ({}); wait for it to finish",
+                by_hand.order.by, by_hand.intent.action
+            ));
         }
         self.nodes.remove(name);
         Ok(())
@@ -86,12 +95,18 @@ impl ClusterState {
             return Err(Rejected::PlanExists { what: instance_key(name), plan: plan.id });
         }
         if let Some(backup) = known.backing_up() {
-            let why = format!("{} ordered backup {}, which is under way", backup.order.by, backup.id);
+            let why = format!(
+                "{} requested backup {}, which is in progress; wait for it to finish",
+                backup.order.by, backup.id
+            );
             return Err(Rejected::InUse { what: instance_key(name), why });
         }
         let record = self.node_mut(&node)?;
         if let Some(order) = &record.fence_order {
-            let why = format!("{} ordered to fence {node}, where it runs ({})", order.by, order.reason);
+            let why = format!(
+                "{} requested a fence of its node {node} ({}); wait for it to finish",
+                order.by, order.reason
+            );
             return Err(Rejected::InUse { what: instance_key(name), why });
         }
         record.withheld = None;
@@ -102,8 +117,8 @@ impl ClusterState {
                 record.verdict = Verdict::Unknown;
                 record.state = NodeState::Cleaning { plan: None, order, proof: None };
                 format!(
-                    "{node} is cordoned: what runs there goes on with the volumes of {name}; `hactl node uncordon {node}` \
-                     once it is off and has them no more"
+                    "{node} is cordoned: it may still be running with the volumes of {name}; \
+                     power it off, detach them, then run `hactl node uncordon {node}`"
                 )
             }
             NodeState::Spare
@@ -139,7 +154,7 @@ impl ClusterState {
             let more = users.len().saturating_sub(USERS_NAMED_MAX);
             let mut named: Vec<String> = users.into_iter().take(USERS_NAMED_MAX).collect();
             named.extend((more > 0).then(|| format!("{more} more")));
-            let why = format!("{} rely on it", named.join(", "));
+            let why = format!("it is still used by {}", named.join(", "));
             return Err(Rejected::InUse { what: format!("provider/{name}"), why });
         }
         self.providers.remove(name);

@@ -7,6 +7,7 @@ use crate::plan::{Evidence, Verdict};
 use crate::state::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use vocabulary::plural::counted;
 use vocabulary::words::*;
 use vocabulary::{
     Boot, FenceDevice, Image, Instance, Network, Node, ProviderKind, SwitchPort, Vlans, is_uuid,
@@ -102,14 +103,17 @@ impl ClusterState {
         self.check_standby(node)?;
         self.check_clouds(node)?;
         if let Some(plan) = self.plan_of_node(&node.name) {
-            let why = format!("it takes part in failover {}", plan.id);
+            let why = format!("it is part of failover {}; wait for it to finish", plan.id);
             return Err(Rejected::InUse { what: format!("node/{}", node.name), why });
         }
         let networks = self.instance_on(&node.name).map_or(&[][..], |record| &record.instance.networks);
         let bad = |why| Err(Rejected::BadValue { what: format!("node/{}", node.name), why });
         if node.ports.len() < networks.len() {
             let networks = networks.len();
-            return bad(format!("{} ports for the {networks} networks of its instance", node.ports.len()));
+            return bad(format!(
+                "it has {}, but its instance needs {networks}, one per network",
+                counted(node.ports.len(), "port")
+            ));
         }
         if let Some(why) = unlike(networks, &node.ports, &self.providers) {
             return bad(why);
@@ -134,18 +138,18 @@ impl ClusterState {
         let provider = self.providers.get(provider).ok_or_else(|| not_there("provider", provider))?;
         let served = provider.kind.boot_service().map(|(_, images)| images.get(image));
         let why = match served {
-            None => format!("standby: provider {} is not of the kind `boot`", provider.name),
+            None => format!("standby: provider {} must be of kind `boot`", provider.name),
             Some(None) => format!("standby: provider {} has no image {image}", provider.name),
             Some(Some(Image::San { .. })) => {
                 format!(
-                    "standby: image {image} is a disk in the network; a spare waits in its memory, in a `linux` image"
+                    "standby: image {image} is a network disk; a hot spare runs from memory and needs a `linux` image"
                 )
             }
             Some(Some(Image::Linux { .. })) if node.boot_macs.is_empty() => {
-                "standby: without boot_macs the boot service does not know it".to_owned()
+                "standby: set boot_macs, so that the boot service can identify the node".to_owned()
             }
             Some(Some(Image::Linux { .. })) if node.agent_key.is_none() => {
-                "standby: without agent_key nobody hears that it waits".to_owned()
+                "standby: set agent_key, so that the hot spare can send heartbeats".to_owned()
             }
             Some(Some(Image::Linux { .. })) => return Ok(()),
         };
@@ -160,12 +164,12 @@ impl ClusterState {
             match (&provider.kind, node.known_to(provider)) {
                 (ProviderKind::Openstack { .. }, None) => {
                     return bad(format!(
-                        "port {port} is of {name}, which needs a fencing device `ironic` of it"
+                        "port {port} belongs to {name}, so the node needs an `ironic` fence device with that provider"
                     ));
                 }
                 (ProviderKind::Openstack { .. }, Some(_)) if !is_uuid(port) => {
                     return bad(format!(
-                        "port {port:?} of {name} is no UUID (`openstack baremetal port list`)"
+                        "port {port:?} of {name} is not a UUID; see `openstack baremetal port list`"
                     ));
                 }
                 (_, _) => {}
@@ -174,7 +178,7 @@ impl ClusterState {
         for name in node.fencing.iter().filter_map(FenceDevice::cloud) {
             let provider = self.providers.get(name).ok_or_else(|| not_there("provider", name))?;
             if !matches!(provider.kind, ProviderKind::Openstack { .. }) {
-                return bad(format!("fencing: provider {name} is not of the kind `openstack`"));
+                return bad(format!("fencing: provider {name} must be of kind `openstack`"));
             }
         }
         Ok(())
@@ -192,12 +196,12 @@ impl ClusterState {
         }
         let mut texts = instance.labels.iter().flat_map(|(key, value)| [key, value]);
         if let Some(long) = texts.find(|text| text.len() > TEXT_MAX) {
-            return Err(bad(format!("a text of {} bytes is longer than {TEXT_MAX}", long.len())));
+            return Err(bad(format!("a value is too long ({} bytes, limit {TEXT_MAX})", long.len())));
         }
         instance.requires.check().map_err(bad)?;
         for Vlans { vlan, tagged, .. } in vlans() {
             if let Some(vlan) = tagged.iter().chain([vlan]).find(|vlan| !(1..=4094).contains(*vlan)) {
-                return Err(bad(format!("vlan {vlan} is not one of 1 to 4094")));
+                return Err(bad(format!("vlan {vlan} is out of range (1 to 4094)")));
             }
             if tagged.contains(vlan) {
                 return Err(bad(format!("vlan {vlan} is both untagged and tagged on one port")));
@@ -205,7 +209,7 @@ impl ClusterState {
         }
         let mut vifs = instance.networks.iter().filter_map(Network::vif);
         if let Some(vif) = vifs.find(|vif| !is_uuid(vif)) {
-            return Err(bad(format!("vif {vif:?} is no UUID (`openstack port show NAME -c id`)")));
+            return Err(bad(format!("vif {vif:?} is not a UUID; see `openstack port show NAME -c id`")));
         }
         if let Some(named) = instance.policy.as_ref().filter(|named| !self.policies.contains_key(*named)) {
             return Err(not_there("policy", named));
@@ -218,13 +222,19 @@ impl ClusterState {
             }
         }
         if let Some(plan) = self.plan_of_instance(&instance.name) {
-            return Err(Rejected::InUse { what, why: format!("failover {} is moving it", plan.id) });
+            return Err(Rejected::InUse {
+                what,
+                why: format!("failover {} is moving it; wait for it to finish", plan.id),
+            });
         }
         let known = self.instances.get(&instance.name);
         let node = self.node(known.map_or(&instance.node, |record| &record.node))?;
         if node.node.ports.len() < instance.networks.len() {
-            let (ports, networks) = (node.node.ports.len(), instance.networks.len());
-            return Err(bad(format!("{} has {ports} ports for {networks} networks", node.node.name)));
+            let (ports, networks) = (counted(node.node.ports.len(), "port"), instance.networks.len());
+            return Err(bad(format!(
+                "{} has {ports}, but the instance needs {networks}, one per network",
+                node.node.name
+            )));
         }
         if let Some(why) = unlike(&instance.networks, &node.node.ports, &self.providers) {
             return Err(bad(format!("{}: {why}", node.node.name)));
@@ -308,7 +318,7 @@ pub(crate) fn check_node(node: &Node) -> Result<(), Rejected> {
     let texts = node.domains.iter().chain(&node.labels).flat_map(|(key, value)| [key, value]);
     let texts = texts.chain(&node.probe.tcp).chain(&node.probe.icmp).chain(&node.initiator);
     if let Some(long) = texts.into_iter().find(|text| text.len() > TEXT_MAX) {
-        return bad(format!("a text of {} bytes is longer than {TEXT_MAX}", long.len()));
+        return bad(format!("a value is too long ({} bytes, limit {TEXT_MAX})", long.len()));
     }
     if let Err(why) = node.capabilities.check() {
         return bad(why);
@@ -321,8 +331,7 @@ pub(crate) fn check_node(node: &Node) -> Result<(), Rejected> {
     let bmc = fencing.first().and_then(FenceDevice::bmc);
     let has_watchdog = node.agent_key.is_some() && matches!(bmc, Some(FenceDevice::Ipmi { .. }));
     if node.probe.bmc_watchdog && !has_watchdog {
-        let why =
-            "probe.bmc_watchdog needs an agent, which feeds it, and an IPMI BMC as the first fencing level";
+        let why = "probe.bmc_watchdog needs an agent to reset the timer, and an IPMI BMC as the first fencing level";
         return bad(why.to_owned());
     }
     if let Some(why) = node.fencing.iter().find_map(|device| device.check().err()) {
@@ -331,13 +340,15 @@ pub(crate) fn check_node(node: &Node) -> Result<(), Rejected> {
     if node.identity.guid.is_some()
         && fencing.iter().any(|device| device.bmc().is_none() && !device.is_agent())
     {
-        let why = "Ironic does not tell the guid: give `bmc` beside its `node`, or leave the guid out";
+        let why = "Ironic does not report the guid; add `bmc` to the fence device, or remove the guid";
         return bad(why.to_owned());
     }
     if let Some(serial) = &node.identity.serial
         && (!(1..=SERIAL_MAX).contains(&serial.len()) || !serial.bytes().all(|byte| byte.is_ascii_graphic()))
     {
-        return bad(format!("serial {serial:?} is not 1 to {SERIAL_MAX} printed characters without blanks"));
+        return bad(format!(
+            "serial {serial:?} must be 1 to {SERIAL_MAX} printable characters without spaces"
+        ));
     }
     match &node.identity.guid {
         Some(guid)
@@ -374,7 +385,7 @@ pub(crate) mod tests {
         described(&document(&format!("{key}{ipmi}"))).unwrap();
         for more in [key, ipmi] {
             let told = described(&document(more)).unwrap_err();
-            assert!(told.contains("needs an agent, which feeds it, and an IPMI BMC"), "{told}");
+            assert!(told.contains("needs an agent to reset the timer, and an IPMI BMC"), "{told}");
         }
     }
 
@@ -390,8 +401,8 @@ pub(crate) mod tests {
         described(&document("{ vlan = 10, tagged = [20, 4094] }")).unwrap();
         for (network, why) in [
             ("{ vlan = 10, tagged = [20, 10] }", "vlan 10 is both untagged and tagged on one port"),
-            ("{ vlan = 10, tagged = [4095] }", "vlan 4095 is not one of 1 to 4094"),
-            ("{ vlan = 0 }", "vlan 0 is not one of 1 to 4094"),
+            ("{ vlan = 10, tagged = [4095] }", "vlan 4095 is out of range (1 to 4094)"),
+            ("{ vlan = 0 }", "vlan 0 is out of range (1 to 4094)"),
         ] {
             let told = described(&document(network)).unwrap_err();
             assert!(told.contains(why), "{told}");
@@ -419,17 +430,17 @@ pub(crate) mod tests {
         described(&document("http://k", &good, &vif)).unwrap();
         for (keystone, node, networks, why) in [
             ("https://k", good.clone(), vif.as_str(), "which needs `ca`"),
-            ("http://k", port("c"), vif.as_str(), "needs a fencing device `ironic` of it"),
-            ("http://k", format!("{}{}", port("c"), ironic("n1")), vif.as_str(), "is no UUID"),
-            ("http://k", ironic(uuid).replace("\"c\"", "\"r\""), "", "is not of the kind `openstack`"),
-            ("http://k", good.clone(), "{ vlan = 10 }", "which gives it a `vif`, no VLAN"),
-            ("http://k", port("r"), vif.as_str(), "is no cloud's"),
-            ("http://k", good.clone(), "{ vif = \"web\" }", "vif \"web\" is no UUID"),
+            ("http://k", port("c"), vif.as_str(), "needs an `ironic` fence device"),
+            ("http://k", format!("{}{}", port("c"), ironic("n1")), vif.as_str(), "is not a UUID"),
+            ("http://k", ironic(uuid).replace("\"c\"", "\"r\""), "", "must be of kind `openstack`"),
+            ("http://k", good.clone(), "{ vlan = 10 }", "which needs a `vif` network, not a VLAN"),
+            ("http://k", port("r"), vif.as_str(), "is not a cloud port"),
+            ("http://k", good.clone(), "{ vif = \"web\" }", "vif \"web\" is not a UUID"),
             (
                 "http://k",
                 format!("identity = {{ guid = \"{0}{0}\" }}\n{1}", "00112233aabbccdd", ironic(uuid)),
                 "",
-                "Ironic does not tell the guid",
+                "Ironic does not report the guid",
             ),
         ] {
             let told = described(&document(keystone, &node, networks)).unwrap_err();

@@ -139,7 +139,7 @@ impl<'a> Comparison<'a> {
         match &surveyed.load {
             Load::Runs(instance) => self.instance(name, record, instance),
             Load::Unclear(why) if record.is_some() => {
-                self.remark(format!("node/{name}"), format!("what runs on it was not compared: {why}"));
+                self.remark(format!("node/{name}"), format!("its instance was not compared: {why}"));
             }
             Load::Spare | Load::Free(_) | Load::Unclear(_) => {}
         }
@@ -155,7 +155,7 @@ impl<'a> Comparison<'a> {
         if self.state.nodes.contains_key(&node.name) {
             let provider = &self.survey.provider;
             return Some(format!(
-                "{} is described here without a fencing device `ironic` of {provider}; if it is this node, add the device",
+                "{} is in the inventory without an `ironic` fence device of {provider}; if it is the same node, add the device",
                 node.name
             ));
         }
@@ -166,8 +166,7 @@ impl<'a> Comparison<'a> {
         let ours = &record.node;
         let object = format!("node/{}", ours.name);
         if let Some(plan) = self.state.plan_of_node(&ours.name) {
-            return self
-                .remark(object, format!("it takes part in failover {} and was not compared", plan.id));
+            return self.remark(object, format!("it is part of failover {} and was not compared", plan.id));
         }
         let provider = &self.survey.provider;
         let is_theirs = |port: &&SwitchPort| port.provider == *provider;
@@ -203,10 +202,12 @@ impl<'a> Comparison<'a> {
         let object = format!("instance/{}", theirs.name);
         let why = match record.map(|record| &record.state) {
             _ if self.state.instances.contains_key(&theirs.name) => Some(format!(
-                "another instance is called so here; the one on {node} has none of its ports and volumes"
+                "the inventory has another instance with this name; the one on {node} shares no port or volume with it"
             )),
             None | Some(NodeState::Spare) => too_long(theirs),
-            Some(state) => Some(format!("{node} is {state} here, and runs something else at the cloud")),
+            Some(state) => {
+                Some(format!("{node} is {state} here, but the cloud reports another instance on it"))
+            }
         };
         match why {
             Some(why) => self.remark(object, why),
@@ -221,7 +222,8 @@ impl<'a> Comparison<'a> {
         let ours = &record.instance;
         let object = format!("instance/{}", ours.name);
         if !self.met.insert(&ours.name) {
-            return self.remark(object, format!("a part of what it has is on {node}, too, at the cloud"));
+            return self
+                .remark(object, format!("the cloud also reports some of its ports or volumes on {node}"));
         }
         if let Some(plan) = self.state.plan_of_instance(&ours.name) {
             return self.remark(object, format!("failover {} is moving it; it was not compared", plan.id));
@@ -274,7 +276,7 @@ impl<'a> Comparison<'a> {
         for (id, record) in &described {
             let object = format!("node/{}", record.node.name);
             if self.survey.unread.contains(*id) {
-                self.remark(object, "the cloud has it, but cannot tell it clearly".to_owned());
+                self.remark(object, "it exists in the cloud, but its details could not be read".to_owned());
             } else if !ids.contains_key(id) {
                 self.note_line(object, Drift::Gone);
             }

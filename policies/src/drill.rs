@@ -45,8 +45,8 @@ impl NodeRecord {
             // After its instance was deleted, a cordoned node may still have the volumes.
             (self.cordoned, "it is cordoned; uncordon it first"),
             (self.maintenance.is_some(), "it is in maintenance; end that first"),
-            (self.is_ordered(), "a power command is under way; try again when it has ended"),
-            (self.node.fencing.is_empty(), "it has no fence device to switch it on; describe one"),
+            (self.is_ordered(), "a power command is in progress; try again when it has finished"),
+            (self.node.fencing.is_empty(), "it has no fence device to power it on; add one"),
             (
                 self.cloud().is_some(),
                 "a power-off would leave it in Ironic's maintenance; use `hactl node check`",
@@ -85,7 +85,7 @@ impl ClusterState {
                 why: format!("cannot be drilled: {why}"),
             });
         }
-        story.tell(&[node_key(node)], format!("{} ordered a drill of {node}: {}", order.by, order.reason));
+        story.tell(&[node_key(node)], format!("{} requested a drill of {node}: {}", order.by, order.reason));
         record.drill =
             Some(Box::new(Drill { id: story.index, order, start_max, stage: DrillStage::Ordered }));
         Ok(())
@@ -147,7 +147,7 @@ impl fmt::Display for DrillStage {
         match self {
             DrillStage::Ordered => write!(f, "checking that the spare is off"),
             DrillStage::Starting => write!(f, "waiting for the spare to start"),
-            DrillStage::Stopping(_) => write!(f, "switching the spare off"),
+            DrillStage::Stopping(_) => write!(f, "powering off the spare"),
             DrillStage::Ended { result: DrillResult::Passed(how), .. } => write!(f, "passed: {how}"),
             DrillStage::Ended { result: DrillResult::Failed(why), .. } => write!(f, "failed: {why}"),
             DrillStage::Ended { result: DrillResult::Aborted(why), .. } => write!(f, "aborted: {why}"),

@@ -141,10 +141,10 @@ fn cut(text: &str) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadRecord {
     /// They end too early.
-    #[error("a flight record ends too early")]
+    #[error("a flight record is truncated")]
     Short,
     /// A number, a text or a kind that does not exist.
-    #[error("a flight record holds {0} that cannot be")]
+    #[error("a flight record contains {0} that is invalid")]
     Value(&'static str),
 }
 

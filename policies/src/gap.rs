@@ -92,8 +92,8 @@ fn loss_made(before: &Loss, after: &Loss, covers: &BTreeMap<crate::InstanceId, C
         .filter(|(name, spare)| spare.is_none() && alone(*name) && (had_one(*name) || before.is_covered()));
     let (first, _) = left.next()?;
     Some(match left.count() {
-        0 => format!("if it were lost at once, no spare would be left for {first}"),
-        more => format!("if it were lost at once, no spare would be left for {first} and {more} more"),
+        0 => format!("losing it would leave no spare for {first}"),
+        more => format!("losing it would leave no spare for {first} and {more} more"),
     })
 }
 
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn only_what_was_covered_is_a_gap() {
         let mut state = cluster();
-        let domain = "rack/r1: if it were lost at once, no spare would be left for web";
+        let domain = "rack/r1: losing it would leave no spare for web";
         assert_eq!(told(&state, cordon("s1")), [domain]);
         let delete = |name: &str| Command::Delete {
             what: Object::Node(name.parse().unwrap()),
@@ -224,7 +224,7 @@ mod tests {
         let nodes = [node("n1", "r1"), node("s1", "r2")].concat();
         apply(&mut state, described(&[PROVIDER.to_owned(), nodes, instance("web", "n1", "")]));
         let second = [node("n3", "r1"), instance("app", "n3", "")];
-        let domain = "rack/r1: if it were lost at once, no spare would be left for web";
+        let domain = "rack/r1: losing it would leave no spare for web";
         assert_eq!(told(&state, described(&second)), [domain]);
     }
 
@@ -242,7 +242,10 @@ mod tests {
         }
         let applied = state.apply(crate::LogIndex(9), &proposal(forced(cordon("s1")))).unwrap();
         let told: Vec<&str> = applied.events.iter().map(|event| event.text.as_str()).collect();
-        assert_eq!(told, ["test cordoned s1", "test forced this, although it takes cover away: web: x"]);
+        assert_eq!(
+            told,
+            ["test cordoned s1", "test forced this change, although it reduces coverage: web: x"]
+        );
         assert!(applied.events.iter().all(|event| event.about == ["node/s1"]));
     }
 
@@ -253,9 +256,6 @@ mod tests {
         let policy = state.policies[&name].policy.with([("acting.mode", "shadow")]).unwrap();
         let set = Command::SetPolicy { name, policy: Box::new(policy), check: None, reason: String::new() };
         let told = told(&state, set);
-        assert!(
-            told.len() == 2 && told.iter().all(|gap| gap.contains("the policy only watches")),
-            "{told:?}"
-        );
+        assert!(told.len() == 2 && told.iter().all(|gap| gap.contains("shadow mode")), "{told:?}");
     }
 }

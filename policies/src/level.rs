@@ -102,7 +102,7 @@ impl ClusterState {
             let from = self.nodes.get(&plan.decision.from);
             plan.powered_off().is_some() || from.is_some_and(|from| from.confirmed_off.is_some())
         });
-        let words = format!("{words} (not provable here: power must be off)");
+        let words = format!("{words} (cannot be verified: power must be off)");
         match is_off {
             true => Outcome::Done(Seen::ReadBack(words)),
             false => Outcome::Unknown(Doubt::NotSeen { waited: Millis(0), last: words }),

@@ -67,15 +67,15 @@ impl NodeRecord {
                 Ok(())
             }
             (NodeState::Active { .. }, Hand::PowerOn | Hand::PowerOff) => refuse(
-                "in maintenance: `hactl node maintenance on` keeps the cluster's hands off, `hactl node drain` moves what it carries",
+                "in maintenance; run `hactl node maintenance on` first, or move its instance with `hactl node drain`",
             ),
             (NodeState::Quarantined { .. }, Hand::PowerOn | Hand::Interrupt) => {
-                refuse("released: it must not run before `hactl node release`")
+                refuse("released; run `hactl node release` first")
             }
             (
                 NodeState::Reserved { .. } | NodeState::Fencing { .. } | NodeState::Cleaning { .. },
                 Hand::PowerOn | Hand::PowerOff | Hand::Interrupt,
-            ) => refuse("a free spare: wait until that is over (`hactl node show` tells)"),
+            ) => refuse("a free spare; wait for that to finish (see `hactl node show`)"),
         }
     }
 }
@@ -159,7 +159,7 @@ impl ClusterState {
                 self.node_mut(node)?.maintenance = reason.as_ref().map(limited);
                 let text = match reason {
                     Some(reason) => format!("{by} put {node} into maintenance: {reason}"),
-                    None => format!("{by} ended the maintenance of {node}"),
+                    None => format!("{by} took {node} out of maintenance"),
                 };
                 story.tell(&[node_key(node)], text);
             }
@@ -172,7 +172,7 @@ impl ClusterState {
                 record.evacuate = Some(Evacuation { order: order(reason), shutdown: None });
                 let node = record.node.clone();
                 let about = [instance_key(instance), node_key(&record.node)];
-                story.tell(&about, format!("{by} ordered to move {instance} off {node}: {reason}"));
+                story.tell(&about, format!("{by} requested evacuation of {instance} from {node}: {reason}"));
                 self.node_mut(&node)?.withheld = None;
             }
             Command::Drain { node, reason, shutdown } => {
@@ -180,7 +180,7 @@ impl ClusterState {
                 let record = self.node_mut(node)?;
                 record.cordoned = true;
                 let NodeState::Active { instance } = &record.state else {
-                    let text = format!("{by} drained {node}, which carries nothing: {reason}");
+                    let text = format!("{by} drained {node}, which has no instance: {reason}");
                     story.tell(&[node_key(node)], text);
                     return Ok(());
                 };
@@ -188,7 +188,7 @@ impl ClusterState {
                 record.withheld = None;
                 let about = [instance_key(&instance), node_key(node)];
                 let text = format!(
-                    "{by} ordered to drain {node} and move {instance}, its system has {shutdown} to shut down: {reason}"
+                    "{by} requested a drain of {node} to move {instance} (shutdown timeout {shutdown}): {reason}"
                 );
                 story.tell(&about, text);
                 if let Some(record) = self.instances.get_mut(&instance) {
@@ -198,7 +198,7 @@ impl ClusterState {
             Command::Fence { node, reason } => {
                 self.no_plan_about(node)?;
                 self.node_mut(node)?.fence_order = Some(order(reason));
-                story.tell(&[node_key(node)], format!("{by} ordered to fence {node}: {reason}"));
+                story.tell(&[node_key(node)], format!("{by} requested a fence of {node}: {reason}"));
             }
             Command::ConfirmOff { node, reason } => {
                 let is_open = |plan: &&Plan| match plan.phase {
@@ -211,7 +211,7 @@ impl ClusterState {
                     return Err(wrong_state(self.node(node)?, "being fenced"));
                 }
                 self.node_mut(node)?.confirmed_off = Some(order(reason));
-                story.tell(&[node_key(node)], format!("{by} vouches that {node} is off: {reason}"));
+                story.tell(&[node_key(node)], format!("{by} confirmed that {node} is off: {reason}"));
             }
             Command::Approve { instance, reason } => {
                 if let Some(plan) = self.plan_of_instance(instance) {
@@ -223,17 +223,21 @@ impl ClusterState {
                 match record.verdict {
                     Verdict::Failed(_) => record.approved = Some(order(reason)),
                     Verdict::Unknown | Verdict::Healthy | Verdict::Gray => {
-                        let (found, wanted) = (format!("judged {}", record.verdict), "failed".to_owned());
+                        let (found, wanted) =
+                            (format!("judged {}", record.verdict.in_words()), "failed".to_owned());
                         return Err(Rejected::WrongState { node, found, wanted });
                     }
                 }
                 let about = [instance_key(instance), node_key(&node)];
-                story.tell(&about, format!("{by} approved to move {instance} off {node}: {reason}"));
+                story.tell(&about, format!("{by} approved moving {instance} off {node}: {reason}"));
             }
             Command::Release { node, reason } => {
                 if let Some(instance) = self.instance_on(node) {
                     let what = node_key(node);
-                    let why = format!("{} still belongs to it", instance.instance.name);
+                    let why = format!(
+                        "{} is still assigned to it; move or delete that instance first",
+                        instance.instance.name
+                    );
                     return Err(Rejected::InUse { what, why });
                 }
                 let record = self.node_mut(node)?;
@@ -278,10 +282,10 @@ impl ClusterState {
             return Err(wrong_state(record, "quarantined"));
         };
         let Some(level) = record.power_offs().count().checked_rem(record.node.fencing.len()) else {
-            return Err(wrong_state(record, "with a fencing device"));
+            return Err(wrong_state(record, "a node with a fence device"));
         };
         let action = Action::PowerOff { node: node.clone(), level };
-        let text = format!("{node} is quarantined, and its power is on: {action} ({})", story.index);
+        let text = format!("{node} is quarantined but powered on: {action} ({})", story.index);
         let order = Order::new("the cluster", "it is quarantined, and its power is on", story.at);
         record.begin(story, leader, order, action, text)
     }
@@ -301,11 +305,11 @@ impl ClusterState {
         record.allows(hand)?;
         record.no_drill()?;
         if record.node.fencing.is_empty() {
-            let why = "it has no fencing device that could do it; describe one in its `fencing`".to_owned();
+            let why = "it has no fence device; add one under `fencing`".to_owned();
             return Err(Rejected::BadValue { what: node_key(node), why });
         }
         let action = hand.action(node);
-        let text = format!("{by} ordered to {action} by hand: {reason} ({})", story.index);
+        let text = format!("{by} asked to {action}: {reason} ({})", story.index);
         record.begin(story, leader, Order::new(by, reason, story.at), action, text)
     }
 
@@ -321,7 +325,7 @@ impl ClusterState {
             record.evacuate = None;
         }
         let about = [instance_key(&name), node_key(node)];
-        story.tell(&about, format!("{name} need not leave {node} any more"));
+        story.tell(&about, format!("the pending move of {name} off {node} is cancelled"));
         if let Some(record) = self.nodes.get_mut(node) {
             record.withheld = None;
         }

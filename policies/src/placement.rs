@@ -9,6 +9,7 @@ use crate::readiness::{Trouble, ports_out, taken};
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use vocabulary::plural::counted;
 use vocabulary::words::*;
 use vocabulary::{
     Capabilities, Finding, Instance, MacRule, Network, Power, Provider, ProviderKind, SwitchPort,
@@ -118,7 +119,7 @@ fn maintenance(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
 }
 
 fn not_ordered(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
-    spare.record.fence_order.as_ref().map(|order| format!("to be fenced ({})", order.reason))
+    spare.record.fence_order.as_ref().map(|order| format!("fence pending ({})", order.reason))
 }
 
 fn not_drilling(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
@@ -138,7 +139,7 @@ fn healthy(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
 fn strikes(_: &Instance, spares: &Spares, spare: &Candidate) -> Option<String> {
     let (max, within) = (spares.strikes_max?, spares.strikes_within);
     let count = spare.record.strikes.iter().filter(|at| spare.now.since(**at) < within).count();
-    (count > max as usize).then(|| format!("fenced {count} times within {within}, {max} are allowed"))
+    (count > max as usize).then(|| format!("fenced {} within {within} (limit {max})", counted(count, "time")))
 }
 
 fn fenceable(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
@@ -146,7 +147,7 @@ fn fenceable(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
         return Some(format!("failed its fence check: {fault}"));
     }
     let fencing = &spare.record.node.fencing;
-    fencing.is_empty().then(|| "no fencing device: it could be neither started nor fenced".to_owned())
+    fencing.is_empty().then(|| "no fence device, so it cannot be powered on or fenced".to_owned())
 }
 
 /// Power on does nothing to a running node: it would keep what runs on it, with the instance's volumes attached. A hot
@@ -154,14 +155,14 @@ fn fenceable(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
 fn is_off(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
     let Presence { power, waits_hot, .. } = spare.presence;
     (power == LastPower::Read(Power::On) && !waits_hot && !deploys(instance, spare))
-        .then(|| "its power is on: it would not boot the instance".to_owned())
+        .then(|| "already powered on, so it would not boot the instance".to_owned())
 }
 
 fn ports(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
     let ports = &spare.record.node.ports;
     let (has, needs) = (ports.len(), instance.networks.len());
     if has < needs {
-        return Some(format!("{has} ports, {needs} needed"));
+        return Some(format!("{}, {needs} needed", counted(has, "port")));
     }
     unlike(&instance.networks, ports, spare.providers)
 }
@@ -181,8 +182,8 @@ pub(crate) fn unlike(
         let is_clouds = matches!(kind, ProviderKind::Openstack { .. });
         let why = match (network, is_clouds) {
             (Network::Vlans(_), false) | (Network::Vif(_), true) => return None,
-            (Network::Vlans(_), true) => "is a cloud's, which gives it a `vif`, no VLAN",
-            (Network::Vif(_), false) => "is no cloud's, and the instance's network is one's (`vif`)",
+            (Network::Vlans(_), true) => "is a cloud port, which needs a `vif` network, not a VLAN",
+            (Network::Vif(_), false) => "is not a cloud port, but the instance's network is a `vif`",
         };
         Some(format!("port {} at {} {why}", port.port, port.provider))
     })
@@ -192,7 +193,7 @@ pub(crate) fn unlike(
 fn keeps_mac(instance: &Instance, spares: &Spares, spare: &Candidate) -> Option<String> {
     let mut networks = instance.networks.iter().zip(&spare.record.node.ports);
     let (_, port) = networks.find(|(network, _)| spares.mac == MacRule::Keep && network.vif().is_some())?;
-    Some(format!("at port {} the instance would get its MAC address, and is to keep its own", port.port))
+    Some(format!("port {} would change the instance's MAC address, and spares.mac is `keep`", port.port))
 }
 
 /// True if a cloud deploys the instance, whatever the spare's power is before.
@@ -213,7 +214,7 @@ fn ports_work(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<Stri
 }
 
 fn is_free(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
-    spare.taken.as_ref().map(|finding| format!("its cloud has not got it free: {finding}"))
+    spare.taken.as_ref().map(|finding| format!("not available in its cloud: {finding}"))
 }
 
 fn initiator(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
@@ -227,16 +228,16 @@ fn initiator(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<Strin
     });
     Some(match strangers.next()? {
         Some(Provider { name, kind: ProviderKind::Openstack { .. } }) => {
-            format!("it has no fencing device `ironic` at {name}, by which that would know it")
+            format!("it has no `ironic` fence device, so {name} cannot identify it")
         }
-        Some(_) | None => "it has no initiator, by which storage would know it".to_owned(),
+        Some(_) | None => "it has no initiator, so the storage cannot identify it".to_owned(),
     })
 }
 
 fn boot_mac(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
     let provider = spare.providers.get(&instance.boot.as_ref()?.provider)?;
     let missing = provider.kind.boot_service().is_some() && spare.record.node.boot_macs.is_empty();
-    missing.then(|| format!("it has no boot_macs, by which {} would know it", provider.name))
+    missing.then(|| format!("it has no boot_macs, so {} cannot identify it", provider.name))
 }
 
 fn labels(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
@@ -244,7 +245,7 @@ fn labels(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> 
 }
 
 fn pool(_: &Instance, spares: &Spares, spare: &Candidate) -> Option<String> {
-    missing_label(spares.labels.iter(), spare).map(|missing| format!("{missing} (by the policy)"))
+    missing_label(spares.labels.iter(), spare).map(|missing| format!("{missing} (required by the policy)"))
 }
 
 fn missing_label<'a>(
@@ -269,9 +270,13 @@ fn capabilities(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<St
 pub(crate) fn elsewhere(wish: &Wish, spare: &Candidate) -> Option<String> {
     wish.spares.differs_in.iter().find_map(|kind| {
         match (wish.from.node.domains.get(kind), spare.record.node.domains.get(kind)) {
-            (Some(left), Some(here)) if left == here => Some(format!("in {kind} {here}, as the failed node")),
+            (Some(left), Some(here)) if left == here => {
+                Some(format!("in the same {kind} as the failed node ({here})"))
+            }
             (Some(_), Some(_)) => None,
-            (_, None) => Some(format!("its {kind} is not known, and the policy wants another")),
+            (_, None) => Some(format!(
+                "its {kind} is unknown, and the policy requires a different one from the failed node's"
+            )),
             (None, Some(_)) => Some(format!("the {kind} of {} is not known", wish.from.node.name)),
         }
     })
@@ -286,7 +291,7 @@ pub(crate) fn misfit(instance: &Instance, spares: &Spares, spare: &Candidate) ->
 pub(crate) fn takes_part(spare: &Candidate, own: Option<PlanId>) -> Option<String> {
     let plan = spare.plan?;
     let replaced = own == Some(plan);
-    (!replaced).then(|| format!("failover {plan} away from it still goes on"))
+    (!replaced).then(|| format!("failover {plan} from this node is still in progress"))
 }
 
 /// Chooses a spare; if none fits, with fewer and fewer of the policy's wishes.
@@ -350,7 +355,10 @@ fn choose_by(
         (0, true) => (node.clone(), format!("fits, but would start later{also}")),
         (shared, _) => {
             let from = &wish.from.node.name;
-            (node.clone(), format!("fits, but shares {shared} failure domains with {from}{also}"))
+            (
+                node.clone(),
+                format!("fits, but shares {} with {from}{also}", counted(shared, "failure domain")),
+            )
         }
     };
     let runners_up = fitting.map(runner_up).chain(misfits.into_iter().map(told));
@@ -407,7 +415,7 @@ mod tests {
         let [spare] = candidates(&state, |_| UNSEEN, &|_| None, Wall(1)).try_into().ok().unwrap();
         assert_eq!(
             boot_mac(&instance, &spares, &spare).as_deref(),
-            Some("it has no boot_macs, by which pxe would know it")
+            Some("it has no boot_macs, so pxe cannot identify it")
         );
         assert_eq!(initiator(&instance, &spares, &spare), None, "there are no volumes");
         instance.boot = None;

@@ -5,6 +5,7 @@ use crate::waiting::Waiting;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
+use vocabulary::plural::counted;
 use vocabulary::words::*;
 use vocabulary::{Action, Doubt, Instance, Node, Outcome, Power, Refusal, Seen, SelfDoubt, Sight};
 
@@ -21,6 +22,13 @@ pub enum Verdict {
     Gray,
     /// Dead, for this reason.
     Failed(Cause),
+}
+
+impl Verdict {
+    /// For use in a sentence, where `gray` reads "degraded".
+    pub(crate) fn in_words(&self) -> String {
+        if *self == Verdict::Gray { "degraded".to_owned() } else { self.to_string() }
+    }
 }
 
 impl fmt::Display for Verdict {
@@ -54,11 +62,11 @@ pub enum Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Cause::Silent => "silent, and its kernel does not answer",
-            Cause::PowerOff => "silent, and its BMC reads power off",
-            Cause::Gasped => "it said farewell",
-            Cause::GrayTooLong => "it lives, but has not worked as it should for too long",
-            Cause::Ordered => "ordered by an operator",
+            Cause::Silent => "silent and unreachable",
+            Cause::PowerOff => "silent, and its BMC reports power off",
+            Cause::Gasped => "it reported a kernel panic",
+            Cause::GrayTooLong => "reachable, but degraded for longer than detection.gray_after",
+            Cause::Ordered => "requested by an operator",
             Cause::DidNotStart => "it did not start in time",
         })
     }
@@ -81,8 +89,8 @@ pub struct Evidence {
 impl fmt::Display for Evidence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.dead {
-            0 => write!(f, "no member sees it dead")?,
-            dead => write!(f, "{dead} of {} needed members see it dead", self.needed)?,
+            0 => write!(f, "no member reports it down")?,
+            dead => write!(f, "reported down by {}, {} required", counted(dead, "member"), self.needed)?,
         }
         for (member, sight) in &self.members {
             write!(f, "; {member}: {sight}")?;
@@ -337,9 +345,8 @@ impl Intent {
     pub fn trouble(&self) -> Option<String> {
         match &self.end {
             None => None,
-            Some((Outcome::Done(seen), _)) => {
-                (!self.action.is_shown_by(seen)).then(|| format!("what was seen does not show it: {seen:?}"))
-            }
+            Some((Outcome::Done(seen), _)) => (!self.action.is_shown_by(seen))
+                .then(|| format!("the result does not confirm the step: {seen:?}")),
             Some((Outcome::Refused(refusal), _)) => Some(Refusal::to_string(refusal)),
             Some((Outcome::Unknown(doubt), _)) => Some(Doubt::to_string(doubt)),
         }
@@ -391,24 +398,23 @@ impl FenceProof {
 
 impl fmt::Display for FenceProof {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let isolated = self.isolation.len();
+        let isolated = counted(self.isolation.len(), "isolation step");
         match &self.accepted {
-            Accepted::PowerAndIsolation => write!(f, "power seen off twice, {isolated} isolations read back"),
+            Accepted::PowerAndIsolation => write!(f, "power seen off twice, {isolated} verified"),
             Accepted::IsolationAlone { tried } => {
-                write!(
-                    f,
-                    "{isolated} isolations read back; power tried for {tried}, not proven, accepted by policy"
-                )
+                write!(f, "{isolated} verified; power-off unconfirmed after {tried}, accepted by policy")
             }
             Accepted::PowerAlone if self.holds_only_while_off() => write!(f, "power seen off twice"),
             Accepted::PowerAlone => write!(f, "power seen off twice; nothing to isolate"),
             Accepted::OperatorAndIsolation { by, reason } => {
-                write!(f, "{by} vouched that it is off ({reason}), {isolated} isolations read back")
+                write!(f, "{by} confirmed that it is off ({reason}), {isolated} verified")
             }
         }?;
         match self.unproven.len() {
             0 => Ok(()),
-            unproven => write!(f, "; {unproven} asked, not provable here: it must stay off"),
+            unproven => {
+                write!(f, "; {} cannot be verified, so it must stay off", counted(unproven, "isolation step"))
+            }
         }
     }
 }
@@ -474,7 +480,8 @@ pub fn prove(
                     .iter()
                     .rev()
                     .filter(|i| matches!(i.action, Action::PowerOff { .. }))
-                    .find_map(Intent::trouble),
+                    .find_map(Intent::trouble)
+                    .or_else(|| node.fencing.is_empty().then(|| "it has no fence device".to_owned())),
                 isolation_alone,
             });
         }

@@ -259,7 +259,7 @@ impl<'a> Desk<'a> {
             (Mode::Shadow, ..) => waits(Waiting::Shadow { node: from.clone(), spare: spare.clone() }),
             (Mode::Approval, Some(order), _) => passed(format!("{}: {}", order.by, order.reason)),
             (Mode::Approval, None, After::Time(after)) if asked_for >= after => {
-                passed(format!("nobody answered within {after}"))
+                passed(format!("timed out after {after}; the policy proceeds without it"))
             }
             (Mode::Approval, None, unapproved_after) => waits(Waiting::Approval {
                 instance: wish.instance.name.clone(),
@@ -462,13 +462,13 @@ impl<'a> Desk<'a> {
             let beats =
                 |sight: &Sight| matches!(sight, Sight::Alive { epoch, .. } if *epoch != Epoch::STANDBY);
             let seen = is_alive_for_enough(spare, beats, &policy.detection, self.memory, self.now);
-            return seen.then(|| format!("{spare} beats after its deployment from a volume"));
+            return seen.then(|| format!("heartbeat from {spare} after its deployment from a volume"));
         }
         seen.then(|| match (has_agent, boots) {
-            (true, true) => format!("{spare} beats in {}", plan.epoch),
-            (true, false) => format!("{spare} beats"),
-            (false, _) if has_service => format!("{spare} answers at its HTTP address"),
-            (false, _) => format!("the kernel of {spare} answers"),
+            (true, true) => format!("heartbeat from {spare} in epoch {}", plan.epoch),
+            (true, false) => format!("heartbeat from {spare}"),
+            (false, _) if has_service => format!("{spare} answers its HTTP probe"),
+            (false, _) => format!("{spare} answers its ping or TCP probe"),
         })
     }
 

@@ -251,9 +251,9 @@ impl Acting {
             (true, None) => None,
             (true, Some(outside)) => {
                 let (left, right) = (format!("acting.outside = {outside}"), "acting.windows".to_owned());
-                return contradiction(left, "left out, or needs", right);
+                return contradiction(left, "unset, or used with", right);
             }
-            (false, None) => Some((Mode::Approval, " (which it is if left out)")),
+            (false, None) => Some((Mode::Approval, " (the default)")),
             (false, Some(outside)) => Some((outside, "")),
         };
         if self.windows.len() > WINDOWS_MAX {
@@ -269,7 +269,7 @@ impl Acting {
         if !asks && self.unapproved_after != After::Never {
             let left = format!("acting.unapproved_after = {}", String::from(self.unapproved_after));
             let right = "acting.mode or acting.outside = approval".to_owned();
-            return contradiction(left, "left out, or needs", right);
+            return contradiction(left, "unset, or used with", right);
         }
         Ok(())
     }
@@ -400,19 +400,21 @@ impl Policy {
         let (d, f, b) = (&self.detection, &self.fencing, &self.brakes);
         let millis = |key: &str, value: Millis| (format!("{key} = {value}"), value.0);
         let count = |key: &str, value: u32| (format!("{key} = {value}"), u64::from(value));
+        let time = |limit: Millis| (limit.to_string(), limit.0);
+        let number = |limit: u32| (limit.to_string(), u64::from(limit));
         let two_beats = millis("two heartbeat intervals", Millis(2 * HEARTBEAT_INTERVAL.0));
         let at_least = [
             (millis("detection.suspect_after", d.suspect_after), two_beats),
             (
                 millis("detection.suspect_after", d.suspect_after),
                 (
-                    format!("two of detection.probe_interval = {}", d.probe_pause()),
+                    format!("twice detection.probe_interval = {}", d.probe_pause()),
                     d.probe_pause().0.saturating_mul(PROBES_PER_DEADLINE_MIN),
                 ),
             ),
-            (millis("detection.probe_interval", d.probe_pause()), millis("the shortest", Millis(50))),
-            (count("detection.reprobe_count", d.reprobe_count), count("one question", 1)),
-            (millis("detection.reprobe_interval", d.reprobe_interval), millis("the shortest", Millis(10))),
+            (millis("detection.probe_interval", d.probe_pause()), time(Millis(50))),
+            (count("detection.reprobe_count", d.reprobe_count), number(1)),
+            (millis("detection.reprobe_interval", d.reprobe_interval), time(Millis(10))),
             (
                 millis("detection.gray_after", d.gray_after),
                 millis("detection.suspect_after", d.suspect_after),
@@ -421,23 +423,20 @@ impl Policy {
                 millis("detection.write_stale_after", d.write_stale_after),
                 millis("detection.suspect_after", d.suspect_after),
             ),
-            (count("detection.domains_min", d.domains_min), count("one domain", 1)),
-            (count("detection.members_min", d.members_min.unwrap_or(1)), count("one member", 1)),
-            (count("detection.paths_min", u32::from(d.paths_min.unwrap_or(1))), count("one path", 1)),
+            (count("detection.domains_min", d.domains_min), number(1)),
+            (count("detection.members_min", d.members_min.unwrap_or(1)), number(1)),
+            (count("detection.paths_min", u32::from(d.paths_min.unwrap_or(1))), number(1)),
             (
-                count("the most paths of a node", u32::from(HEARTBEAT_PATHS_MAX)),
+                number(u32::from(HEARTBEAT_PATHS_MAX)),
                 count("detection.paths_min", u32::from(d.paths_min.unwrap_or(1))),
             ),
-            (millis("fencing.retry_after", f.retry_after), millis("the shortest", Millis(100))),
-            (millis("fencing.level_deadline", f.level_deadline), millis("the shortest", Millis::secs(1))),
+            (millis("fencing.retry_after", f.retry_after), time(Millis(100))),
+            (millis("fencing.level_deadline", f.level_deadline), time(Millis::secs(1))),
             (
                 millis("fencing.power_effect_max", f.power_effect_max),
                 millis("fencing.level_deadline", f.level_deadline),
             ),
-            (
-                millis("takeover.step_deadline", self.takeover.step_deadline),
-                millis("the shortest", Millis::secs(1)),
-            ),
+            (millis("takeover.step_deadline", self.takeover.step_deadline), time(Millis::secs(1))),
             (
                 millis("takeover.start_deadline", self.takeover.start_deadline),
                 millis("takeover.step_deadline", self.takeover.step_deadline),
@@ -451,29 +450,23 @@ impl Policy {
                 millis("takeover.start_deadline", self.takeover.start_deadline),
                 (
                     format!(
-                        "takeover.snapshot_max = {} and takeover.step_deadline = {} together",
+                        "takeover.snapshot_max = {} plus takeover.step_deadline = {}",
                         self.takeover.snapshot_max, self.takeover.step_deadline
                     ),
                     self.takeover.snapshot_max.0.saturating_add(self.takeover.step_deadline.0),
                 ),
             ),
-            (count("takeover.snapshots_kept", self.takeover.snapshots_kept), count("one snapshot", 1)),
-            (
-                count("the most that are kept", SNAPSHOTS_KEPT_MAX),
-                count("takeover.snapshots_kept", self.takeover.snapshots_kept),
-            ),
-            (count("the most that are kept", SNAPSHOTS_KEPT_MAX), count("backups.kept", self.backups.kept)),
-            (millis("backups.deadline", self.backups.deadline), millis("the shortest", Millis::secs(1))),
-            (millis("an hour", Millis::secs(3_600)), millis("backups.deadline", self.backups.deadline)),
-            (
-                millis("takeover.shutdown_deadline", self.takeover.shutdown_deadline),
-                millis("the shortest", Millis::secs(1)),
-            ),
+            (count("takeover.snapshots_kept", self.takeover.snapshots_kept), number(1)),
+            (number(SNAPSHOTS_KEPT_MAX), count("takeover.snapshots_kept", self.takeover.snapshots_kept)),
+            (number(SNAPSHOTS_KEPT_MAX), count("backups.kept", self.backups.kept)),
+            (millis("backups.deadline", self.backups.deadline), time(Millis::secs(1))),
+            (time(Millis::secs(3_600)), millis("backups.deadline", self.backups.deadline)),
+            (millis("takeover.shutdown_deadline", self.takeover.shutdown_deadline), time(Millis::secs(1))),
             (
                 millis("fencing.level_deadline", f.level_deadline),
                 millis("fencing.diagnose_max", f.diagnose_max),
             ),
-            (millis("an hour", Millis::secs(3_600)), millis("fencing.crash_dump_max", f.crash_dump_max)),
+            (time(Millis::secs(3_600)), millis("fencing.crash_dump_max", f.crash_dump_max)),
             // Else a spare would be given up while older commands drain.
             (
                 millis("takeover.start_deadline", self.takeover.start_deadline),
@@ -485,14 +478,14 @@ impl Policy {
             ),
             (
                 millis("spares.drill_every", self.spares.drill_every.unwrap_or_else(a_week)),
-                millis("an hour", Millis::secs(3_600)),
+                time(Millis::secs(3_600)),
             ),
-            (count("brakes.fences_in_flight_max", b.fences_in_flight_max), count("one fence", 1)),
+            (count("brakes.fences_in_flight_max", b.fences_in_flight_max), number(1)),
             (
                 count("brakes.fences_per_10min_max", b.fences_per_10min_max),
                 count("brakes.fences_in_flight_max", b.fences_in_flight_max),
             ),
-            (count("brakes.hold_above_failed", b.hold_above_failed), count("one node", 1)),
+            (count("brakes.hold_above_failed", b.hold_above_failed), number(1)),
             (
                 count("brakes.hold_above_failed", b.hold_above_failed),
                 count("brakes.hold_above_failed_per_domain", b.hold_above_failed_per_domain),
@@ -505,14 +498,14 @@ impl Policy {
             return Err(BadPolicy::Contradiction {
                 left: format!("spares.strikes_max = {}", self.spares.strikes_max.unwrap_or_default()),
                 relation: "less than".to_owned(),
-                right: format!("the strikes that are kept = {STRIKES_KEPT_MAX}"),
+                right: format!("{STRIKES_KEPT_MAX}, the number of strikes recorded per node"),
             });
         }
         let given_up = &self.spares.give_up;
         if let Some(twice) =
             given_up.iter().enumerate().find(|(at, word)| given_up.iter().take(*at).any(|w| w == *word))
         {
-            return Err(BadPolicy::Unreadable(format!("spares.give_up: {} is given up twice", twice.1)));
+            return Err(BadPolicy::Unreadable(format!("spares.give_up: {} is listed twice", twice.1)));
         }
         if self.spares.drill_windows.len() > WINDOWS_MAX {
             return Err(BadPolicy::Unreadable(format!(
@@ -522,6 +515,10 @@ impl Policy {
         self.acting.validate()?;
         match at_least.into_iter().find(|((_, left), (_, right))| left < right) {
             None => Ok(()),
+            // A fixed upper limit: the message begins with the key.
+            Some(((limit, _), (key, _))) if !limit.contains('=') => {
+                Err(BadPolicy::Contradiction { left: key, relation: "at most".to_owned(), right: limit })
+            }
             Some(((left, _), (right, _))) => {
                 Err(BadPolicy::Contradiction { left, relation: "at least".to_owned(), right })
             }
@@ -566,7 +563,7 @@ fn check_texts<'a>(
     let bad = |why: String| Err(BadPolicy::Unreadable(format!("{section}: {why}")));
     let texts: Vec<&str> = words.chain(labels.iter().flat_map(|(key, value)| [&**key, &**value])).collect();
     if texts.iter().any(|text| text.is_empty() || text.len() > SECTION_TEXT_MAX) {
-        return bad(format!("a name or label has no text or more than {SECTION_TEXT_MAX} bytes"));
+        return bad(format!("a name or label is empty or longer than {SECTION_TEXT_MAX} bytes"));
     }
     match texts.len() > SECTION_TEXTS_MAX {
         true => bad(format!("more than {SECTION_TEXTS_MAX} names and labels")),
@@ -673,19 +670,13 @@ mod tests {
             ),
             (
                 &[("takeover.snapshot_max", "30s"), ("takeover.start_deadline", "59s")],
-                "takeover.start_deadline = 59s must be at least takeover.snapshot_max = 30s and \
-                 takeover.step_deadline = 30s together",
+                "takeover.start_deadline = 59s must be at least takeover.snapshot_max = 30s plus \
+                 takeover.step_deadline = 30s",
             ),
-            (
-                &[("takeover.snapshots_kept", "0")],
-                "takeover.snapshots_kept = 0 must be at least one snapshot = 1",
-            ),
-            (
-                &[("takeover.snapshots_kept", "101")],
-                "the most that are kept = 100 must be at least takeover.snapshots_kept = 101",
-            ),
-            (&[("backups.kept", "101")], "the most that are kept = 100 must be at least backups.kept = 101"),
-            (&[("backups.deadline", "999ms")], "backups.deadline = 999ms must be at least the shortest = 1s"),
+            (&[("takeover.snapshots_kept", "0")], "takeover.snapshots_kept = 0 must be at least 1"),
+            (&[("takeover.snapshots_kept", "101")], "takeover.snapshots_kept = 101 must be at most 100"),
+            (&[("backups.kept", "101")], "backups.kept = 101 must be at most 100"),
+            (&[("backups.deadline", "999ms")], "backups.deadline = 999ms must be at least 1s"),
         ] {
             assert_eq!(with(changes), Err(why.to_owned()));
         }
@@ -703,14 +694,12 @@ mod tests {
             text(policy.with([("detection.suspect_after", "100ms")])),
             "detection.suspect_after = 100ms must be at least two heartbeat intervals = 500ms"
         );
-        assert!(text(policy.with([("detection.suspect_after", "soon")])).contains("not a length of time"));
+        assert!(text(policy.with([("detection.suspect_after", "soon")])).contains("not a duration"));
         assert_eq!(
             text(policy.with([("detection.probe_interval", "1001ms")])),
-            "detection.suspect_after = 2s must be at least two of detection.probe_interval = 1001ms"
+            "detection.suspect_after = 2s must be at least twice detection.probe_interval = 1001ms"
         );
-        assert!(
-            text(policy.with([("detection.probe_interval", "1ms")])).contains("at least the shortest = 50ms")
-        );
+        assert!(text(policy.with([("detection.probe_interval", "1ms")])).contains("at least 50ms"));
         let often = policy.with([("detection.probe_interval", "1s")]).unwrap().detection;
         assert_eq!((policy.detection.probe_pause(), often.probe_pause()), (Millis(666), Millis(1000)));
         let changed =
@@ -719,7 +708,7 @@ mod tests {
         assert_eq!(changed.fencing.isolation_alone, After::Time(Millis::secs(5)));
         assert_eq!(
             text(policy.with([("acting.unapproved_after", "5m")])),
-            "acting.unapproved_after = 5m must be left out, or needs acting.mode or acting.outside = approval"
+            "acting.unapproved_after = 5m must be unset, or used with acting.mode or acting.outside = approval"
         );
         assert!(text(policy.with([("acting.mode", "shado")])).contains("automatic"));
     }
@@ -743,18 +732,18 @@ mod tests {
             with(&[day, ("acting.mode", "approval"), shadow, ("acting.unapproved_after", "10m")]).is_ok()
         );
         let refused = [
-            (vec![shadow], "acting.outside = shadow must be left out, or needs acting.windows"),
+            (vec![shadow], "acting.outside = shadow must be unset, or used with acting.windows"),
             (
                 vec![day, ("acting.outside", "automatic")],
                 "acting.outside = automatic must be stricter than acting.mode = automatic",
             ),
             (
                 vec![day, ("acting.mode", "approval")],
-                "acting.outside = approval (which it is if left out) must be stricter than acting.mode = approval",
+                "acting.outside = approval (the default) must be stricter than acting.mode = approval",
             ),
             (
                 vec![day, shadow, ("acting.unapproved_after", "10m")],
-                "acting.unapproved_after = 10m must be left out, or needs acting.mode or acting.outside = approval",
+                "acting.unapproved_after = 10m must be unset, or used with acting.mode or acting.outside = approval",
             ),
         ];
         for (changes, why) in refused {

@@ -339,7 +339,7 @@ pub(crate) mod tests {
     #[test]
     fn a_policy_that_wants_another_rack_takes_the_spare_away() {
         let told = preview(&leader(), &[("spares.differs_in", "rack")]);
-        let missing = vec![("s1".parse().unwrap(), "in rack r1, as the failed node".to_owned())];
+        let missing = vec![("s1".parse().unwrap(), "in the same rack as the failed node (r1)".to_owned())];
         let after = Cover::Uncovered(Waiting::NoFittingSpare { missing });
         let before = Cover::Spare("s1".parse().unwrap());
         assert_eq!(told.covers[&"web".parse().unwrap()], Changed { before, after });

@@ -507,7 +507,7 @@ mod tests {
         }
         answer(&mut checks, Mono(now + CHECK_EVERY.0 * 2), unknown);
         let reasons = checks.reasons_now(&state, Mono(now + CHECK_EVERY.0 * 2));
-        let why = "not ready for a failover; port n1 at sw: for more than 5m nobody can tell: no answer";
+        let why = "not ready for a failover; port n1 at sw: status unknown for more than 5m: no answer";
         assert_eq!(reasons.iter().map(|(_, why)| why.to_string()).collect::<Vec<_>>(), [why]);
         checks.ask_again(&state.nodes.values().next().unwrap().node, Mono(now + CHECK_EVERY.0 * 2 + 1));
         assert_eq!(told(&checks.due(Mono(now + CHECK_EVERY.0 * 2 + 1))), ["port n1 at sw"]);

@@ -29,7 +29,7 @@ impl ClusterState {
         let changes = policy.changes_since(&old.policy);
         self.keep_past(name, old);
         Ok(match changes.as_slice() {
-            [] => "nothing is different".to_owned(),
+            [] => "no changes".to_owned(),
             changes => changes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "),
         })
     }
@@ -43,13 +43,16 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let in_use = |why: String| Err(Rejected::InUse { what: format!("policy {name}"), why });
         if name.as_str() == DEFAULT_POLICY {
-            return in_use("it protects every node that carries no instance".to_owned());
+            return in_use("it is the default policy for nodes without an instance".to_owned());
         }
         if let Some(record) = self.instances.values().find(|record| record.policy == *name) {
-            return in_use(format!("instance {} is protected by it", record.instance.name));
+            return in_use(format!(
+                "instance {} uses it; give that instance another policy first",
+                record.instance.name
+            ));
         }
         if let Some(plan) = self.running().find(|plan| plan.decision.policy.0 == *name) {
-            return in_use(format!("failover {} goes by it", plan.id));
+            return in_use(format!("failover {} uses it; wait for it to finish", plan.id));
         }
         let Some(old) = self.policies.remove(name) else {
             return Err(Rejected::NotThere { what: format!("policy {name}") });

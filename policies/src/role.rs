@@ -39,7 +39,7 @@ impl ClusterState {
         };
         if let Some(runs) = runs.filter(|runs| *runs != placed.epoch) {
             return BootRole::Halts {
-                why: format!("{instance} is in {}, no longer in {runs}", placed.epoch),
+                why: format!("{instance} is in epoch {}, no longer in {runs}", placed.epoch),
             };
         }
         // A hot spare goes on into what it is told: not before the intent to tell it is committed (R1).
@@ -64,7 +64,7 @@ impl ClusterState {
     /// The image of a boot source, if that is this service.
     fn image(&self, boot: &Boot) -> Option<Result<&Image, String>> {
         let (_, images) = self.providers.get(&boot.provider)?.kind.boot_service()?;
-        Some(images.get(&boot.image).ok_or_else(|| format!("provider {} has none", boot.provider)))
+        Some(images.get(&boot.image).ok_or_else(|| format!("not found at provider {}", boot.provider)))
     }
 
     /// The image of a boot source for this node, with its gaps filled, if it is this service's. `placed`: the instance whose
@@ -83,7 +83,7 @@ impl ClusterState {
         let instance_name = &instance.name;
         let filled = |boot| Some((boot, self.filled(boot, Some((instance_name, epoch)), node)?));
         match instance.boot.as_ref().and_then(filled) {
-            None => BootRole::Local { why: format!("{instance_name} has no boot source of this service") },
+            None => BootRole::Local { why: format!("{instance_name} does not boot from this service") },
             Some((Boot { image: name, .. }, Ok(image))) => BootRole::Boots(Booting {
                 instance: instance_name.clone(),
                 epoch,
@@ -100,7 +100,7 @@ impl ClusterState {
     /// What a hot spare boots, and what it prepares for.
     fn stands(&self, node: &Node) -> BootRole {
         match node.standby.as_ref().and_then(|boot| Some((boot, self.filled(boot, None, node)?))) {
-            None => BootRole::Halts { why: format!("{} has no standby image of this service", node.name) },
+            None => BootRole::Halts { why: format!("{} has no standby image on this service", node.name) },
             Some((Boot { image: name, .. }, Ok(image))) => {
                 BootRole::Stands { name: name.clone(), image, prepares: self.prepares(node) }
             }
@@ -171,7 +171,7 @@ pub(crate) mod tests {
             matches!(state.boot_role(&s1, Some(Epoch(2))), BootRole::Boots(booting) if booting.image == image)
         );
         let told = state.boot_role(&s1, Some(Epoch(1))).to_string();
-        assert_eq!(told, "must not run: web is in e2, no longer in e1");
+        assert_eq!(told, "must not run: web is in epoch e2, no longer in e1");
     }
 
     /// `DOCUMENTS` with `s1` as a hot spare and an image that a running Linux can go on into.
@@ -238,9 +238,9 @@ pub(crate) mod tests {
             &hot(),
             &[
                 ("image = \"ram\"", "image = \"rom\"", "standby: provider pxe has no image rom"),
-                ("agent_key = \"k\", ", "", "without agent_key nobody hears that it waits"),
-                ("[\"52:54:00:00:00:02\"]", "[]", "without boot_macs the boot service does not know it"),
-                ("ram = { linux = { kernel = ", "ram = { san = { uri = ", "a spare waits in its memory"),
+                ("agent_key = \"k\", ", "", "standby: set agent_key"),
+                ("[\"52:54:00:00:00:02\"]", "[]", "standby: set boot_macs"),
+                ("ram = { linux = { kernel = ", "ram = { san = { uri = ", "a hot spare runs from memory"),
                 ("standby = { provider = \"pxe\"", "standby = { provider = \"pix\"", "no provider pix"),
             ],
         );
@@ -251,10 +251,13 @@ pub(crate) mod tests {
         let text = DOCUMENTS.replace(", boot = { provider = \"pxe\", image = \"disk\" }", "");
         assert_eq!(
             role(&described(&text).unwrap(), "n1"),
-            "boots by itself: web has no boot source of this service"
+            "boots by itself: web does not boot from this service"
         );
         let text = DOCUMENTS.replace("image = \"disk\"", "image = \"dusk\"");
-        assert_eq!(role(&described(&text).unwrap(), "n1"), "waits: image dusk of web: provider pxe has none");
+        assert_eq!(
+            role(&described(&text).unwrap(), "n1"),
+            "waits: image dusk of web: not found at provider pxe"
+        );
     }
 
     #[test]
@@ -263,8 +266,8 @@ pub(crate) mod tests {
             DOCUMENTS,
             &[
                 ("http://m1:7480", "http://m1:7480/boot", "leave out the path"),
-                ("\"http://m1:7480\"", "", "urls has to name 1 to 64"),
-                ("{initiator}", "{initiatr}", "image disk: {initiatr} is not known"),
+                ("\"http://m1:7480\"", "", "urls must list 1 to 64"),
+                ("{initiator}", "{initiatr}", "image disk: unknown placeholder {initiatr}"),
                 ("00:02", "00:01", "boot MAC 52:54:00:00:00:01"),
                 ("52:54:00:00:00:02", "52:54:00", "not a MAC address"),
                 ("san = {", "san = { ur = 1, ", "unknown field"),

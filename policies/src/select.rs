@@ -29,7 +29,7 @@ impl fmt::Display for Because {
         match self {
             Because::Named => write!(f, "named by the instance"),
             Because::Applies(applies) => write!(f, "selected by {applies}"),
-            Because::Default => write!(f, "the default: it names none, and none applies to it"),
+            Because::Default => write!(f, "the default: the instance names no policy, and none selects it"),
         }
     }
 }
@@ -160,23 +160,20 @@ mod tests {
     fn the_named_then_the_most_specific_then_the_default() {
         let mut state = ClusterState::default();
         describe(&mut state, &[PROVIDER, &node("n1", "r1"), &web("")].concat()).unwrap();
-        let default = "the default: it names none, and none applies to it; ";
+        let default = "the default: the instance names no policy, and none selects it; ";
         assert_eq!(protects(&state, "web"), ("cautious".to_owned(), default.to_owned()));
 
         set(&mut state, "gold", &[("applies.labels", "tier=gold")]).unwrap();
         let told =
             describe(&mut state, &web("labels = { tier = \"gold\", zone = \"a\" }\ntenant = \"acme\""))
                 .unwrap();
-        assert_eq!(
-            told,
-            ["ann changed instance/web", "protected by another policy now: web (cautious -> gold)"]
-        );
+        assert_eq!(told, ["ann changed instance/web", "policy changed for: web (cautious -> gold)"]);
         assert_eq!(protects(&state, "web").1, "selected by label tier=gold; ");
 
         let told =
             set(&mut state, "acme", &[("applies.labels", "tier=gold"), ("applies.tenants", "acme,foo")])
                 .unwrap();
-        assert_eq!(told[1], "protected by another policy now: web (gold -> acme)");
+        assert_eq!(told[1], "policy changed for: web (gold -> acme)");
         assert_eq!(protects(&state, "web").1, "selected by tenant acme or foo, label tier=gold; gold");
 
         describe(&mut state, &web("policy = \"quick\"\nlabels = { tier = \"gold\" }\ntenant = \"acme\""))
@@ -200,8 +197,8 @@ mod tests {
         let refused = set(&mut state, "two", &[("applies.labels", "b=2")]).unwrap_err();
         assert_eq!(
             refused.to_string(),
-            "instance web is matched by policy one and policy two, and neither is more specific: name one of them in the \
-             instance, or give one of them another label or a tenant in its [applies]"
+            "policies one and two both match instance web, and neither is more specific; set `policy` in the \
+             instance, or add a label or tenant to [applies] in one of them"
         );
         assert_eq!(state, ClusterState { applied: state.applied, ..before });
         // What is more specific than both decides, and then neither of them matters.

@@ -68,7 +68,7 @@ impl fmt::Display for Unable {
         let Unable { policy, instance, check, why } = self;
         let is_isolation = matches!(check, Check::Volume(_) | Check::Port(_));
         let wants =
-            if is_isolation { "sets fencing.isolation_alone, which cannot apply to" } else { "wants" };
+            if is_isolation { "sets fencing.isolation_alone, which cannot apply to" } else { "requires" };
         write!(f, "instance/{instance}: policy {policy} {wants} {check}: {why}")
     }
 }
@@ -99,7 +99,7 @@ mod tests {
         let checks = [Checked { check, finding, age: Millis(0), lasting: Millis(0) }];
         let told: Vec<String> = Unable::all(&state, &checks).iter().map(ToString::to_string).collect();
         let line = "instance/web: policy quick sets fencing.isolation_alone, which cannot apply to volume v1 at sw: \
-                    isolation cannot be proven, so a failover needs power seen off: no sessions shown";
+                    isolation cannot be proven, so a failover needs a confirmed power-off: no sessions shown";
         assert_eq!(told, [line]);
         state.policies.values_mut().for_each(|record| record.policy.fencing.isolation_alone = After::Never);
         assert_eq!(Unable::all(&state, &checks), []);
@@ -115,7 +115,7 @@ mod tests {
         let told = |state: &ClusterState, checks: &[Checked]| {
             Unable::all(state, checks).iter().map(ToString::to_string).collect::<Vec<_>>()
         };
-        let wanted = "instance/web: policy quick wants backups of volume v1 at sw: ";
+        let wanted = "instance/web: policy quick requires backups of volume v1 at sw: ";
         assert_eq!(told(&state, &[]), [""; 0], "not asked is not unable");
         let volume = state.instances.values().next().unwrap().instance.volumes[0].clone();
         let (check, finding) = (Check::Backup(volume).into(), Finding::Absent("not while in use".to_owned()));

@@ -4,6 +4,7 @@ use crate::policy::After;
 use crate::window::{Hour, minute};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use vocabulary::plural::counted;
 use vocabulary::words::*;
 use vocabulary::{CANNOT_TELL_MAX, Check, FenceFault, Finding, ProbeFault};
 
@@ -207,34 +208,32 @@ impl fmt::Display for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Waiting::NotLeader { leader: Some(leader) } => {
-                write!(f, "this member does not lead; {leader} does")
+                write!(f, "this member is not the leader; the leader is {leader}")
             }
             Waiting::NotLeader { leader: None } => {
-                write!(f, "this member sees no leader: without a quorum nothing is done")
+                write!(f, "this member sees no leader; failovers are paused until there is a quorum")
             }
-            Waiting::TakingOver => write!(f, "the new leader's take-over is being committed"),
+            Waiting::TakingOver => write!(f, "a new leader is taking over"),
             Waiting::Disarmed { reason } => {
-                write!(f, "the cluster is disarmed ({reason}); `hactl arm` arms it")
+                write!(f, "the cluster is disarmed ({reason}); run `hactl arm` to enable automatic failover")
             }
             Waiting::Maintenance { node, reason } => {
-                write!(f, "{node} is in maintenance ({reason}): hands off")
+                write!(f, "{node} is in maintenance ({reason}); automatic failover is off")
             }
             Waiting::MembersDisagree { dead, needed } => {
-                write!(f, "{dead} members see it dead, {needed} are needed")
+                write!(f, "reported down by {}, {needed} required", counted(*dead, "member"))
             }
             Waiting::MembersDoubt { doubting, needed, why } => {
                 write!(
                     f,
-                    "{doubting} members doubt themselves ({why}), {needed} are needed to judge; this ends at most {DOUBT_SETTLES} after they hear most active nodes"
+                    "{} abstaining ({why}), {needed} required for a verdict; voting resumes at most {DOUBT_SETTLES} after most active nodes respond again",
+                    counted(*doubting, "member")
                 )
             }
             Waiting::DomainsTooFew { domains, needed } => {
-                write!(
-                    f,
-                    "the members that see it dead stand in {domains} failure domains, {needed} are needed"
-                )
+                write!(f, "reported down from {}, {needed} required", counted(*domains, "failure domain"))
             }
-            Waiting::AskingKernel => write!(f, "suspected; its kernel is being asked"),
+            Waiting::AskingKernel => write!(f, "suspected down; probing it"),
             Waiting::CannotProbe { fault, after: Some(after) } => {
                 write!(f, "silent, and {fault}; it counts as failed after {after} without a heartbeat")
             }
@@ -247,53 +246,63 @@ impl fmt::Display for Waiting {
             Waiting::NeverHeard => {
                 write!(
                     f,
-                    "never heard since it was described: does its agent run, are its key and its probe right?"
+                    "no heartbeat or probe reply since it was configured; check its agent, agent key and probe address"
                 )
             }
-            Waiting::Gray { after } => write!(f, "gray: its kernel lives; it counts as failed after {after}"),
+            Waiting::Gray { after } => write!(
+                f,
+                "degraded: reachable, but heartbeats or health checks are failing; treated as failed once that has lasted {after}"
+            ),
             Waiting::Hold { place, failed, max, common } => {
-                write!(f, "hold: {failed} nodes failed in {place}, more than {max}")?;
+                write!(
+                    f,
+                    "automatic fencing is on hold: {} failed in {place} (limit {max})",
+                    counted(*failed, "node")
+                )?;
                 match common {
-                    Some(common) => write!(f, "; all stand in {common}"),
+                    Some(common) => write!(f, "; all are in {common}"),
                     None => Ok(()),
                 }
             }
             Waiting::CalledOff { by, reason } => {
                 write!(
                     f,
-                    "{by} called the failover off ({reason}); it is not tried before the node is judged anew or its instance is evacuated"
+                    "{by} cancelled the failover ({reason}); no retry until the node's verdict changes or you run `hactl instance evacuate`"
                 )
             }
             Waiting::HoldSettles { after } => {
-                write!(f, "a hold has just ended; what is still missing is left alone for {after}")
+                write!(f, "a fencing hold has just ended; nodes that are still down get {after} to recover")
             }
             Waiting::FencesInFlight { now, max } => {
-                write!(f, "{now} fences are under way, at most {max} may be")
+                write!(
+                    f,
+                    "fencing limit reached ({now} in progress, limit {max}); waiting for a fence to finish"
+                )
             }
             Waiting::FencesPer10Min { now, max } => {
-                write!(f, "{now} fences were begun within ten minutes, at most {max} may be")
+                write!(
+                    f,
+                    "fencing limit reached ({now} in 10 min, limit {max}); each fence counts for 10 min"
+                )
             }
             Waiting::OutsideWindow { begins, meanwhile } => {
                 let begins = minute(*begins);
-                write!(f, "outside of the policy's windows until {begins}; until then {meanwhile}")
+                write!(f, "outside the policy's windows until {begins}; {meanwhile}")
             }
             Waiting::Shadow { node, spare } => {
-                write!(
-                    f,
-                    "shadow: {node} would be fenced and {spare} would take over; the policy only watches"
-                )
+                write!(f, "shadow mode, no action taken: {node} would be fenced and {spare} would take over")
             }
             Waiting::Approval { instance, spare, unapproved_after } => {
                 write!(
                     f,
-                    "{instance} may move to {spare} once somebody says `hactl failover approve {instance}`"
+                    "moving {instance} to {spare} needs approval: run `hactl failover approve {instance}`"
                 )?;
                 match unapproved_after {
                     After::Never => Ok(()),
-                    After::Time(after) => write!(f, "; without an answer it begins after {after}"),
+                    After::Time(after) => write!(f, "; it starts without approval after {after}"),
                 }
             }
-            Waiting::NoFittingSpare { missing } if missing.is_empty() => write!(f, "there is no spare"),
+            Waiting::NoFittingSpare { missing } if missing.is_empty() => write!(f, "no spare left"),
             Waiting::NoFittingSpare { missing } => {
                 write!(f, "no spare fits")?;
                 missing.iter().try_for_each(|(node, what)| write!(f, "; {node}: {what}"))
@@ -305,10 +314,13 @@ impl fmt::Display for Waiting {
                         write!(f, "; {check}: {finding}")
                     }
                     Finding::Unprovable(why) => {
-                        write!(f, "; its node has no fencing device, and isolation of {check} cannot be proven: {why}")
+                        write!(
+                            f,
+                            "; its node has no fence device, and isolation of {check} cannot be proven: {why}"
+                        )
                     }
                     Finding::CannotTell(words) => {
-                        write!(f, "; {check}: for more than {CANNOT_TELL_MAX} nobody can tell: {words}")
+                        write!(f, "; {check}: status unknown for more than {CANNOT_TELL_MAX}: {words}")
                     }
                 })
             }
@@ -319,18 +331,19 @@ impl fmt::Display for Waiting {
             Waiting::IsolationUnproven { steps } => {
                 write!(
                     f,
-                    "power must be seen off, because these steps cannot be proven here: {}",
+                    "power-off must be confirmed, because these steps cannot be verified: {}",
                     steps.join(", ")
                 )
             }
             Waiting::PowerProofMissing { node, last, isolation_alone } => {
-                write!(f, "{node} is not proven to be off")?;
-                if let Some(last) = last {
-                    write!(f, " ({last})")?;
+                match last {
+                    None => write!(f, "waiting for {node} to power off")?,
+                    Some(last) => write!(f, "cannot confirm that {node} is off ({last})")?,
                 }
                 match isolation_alone {
+                    After::Never if last.is_none() => Ok(()),
                     After::Never => {
-                        write!(f, "; `hactl confirm-off {node}` if you have seen it off yourself")
+                        write!(f, "; check that it is off yourself, then run `hactl confirm-off {node}`")
                     }
                     After::Time(after) => write!(f, "; isolation alone is accepted after {after}"),
                 }
@@ -338,37 +351,39 @@ impl fmt::Display for Waiting {
             Waiting::NothingToIsolate { node } => {
                 write!(
                     f,
-                    "power of {node} is proven off, but there is no port or volume to revoke, and the policy does not accept power alone"
+                    "{node} is off, but has no port or volume to isolate; set fencing.power_alone in the policy to accept power-off alone"
                 )
             }
             Waiting::Draining { older, token } => {
-                write!(f, "an older command may still take effect: {older} ({token})")
+                write!(f, "cooling down: {older} ({token}) could still take effect")
             }
-            Waiting::InFlight { steps } => write!(f, "under way: {}", steps.join(", ")),
-            Waiting::Retrying { step, last } => write!(f, "will try again: {step} ({last})"),
+            Waiting::InFlight { steps } => write!(f, "in progress: {}", steps.join(", ")),
+            Waiting::Retrying { step, last } => write!(f, "will retry: {step} ({last})"),
             Waiting::CrashDump { node, max } => {
-                write!(f, "{node} was interrupted and has {max} in all to write its crash dump")
+                write!(f, "sent an NMI to {node}; waiting up to {max} for its crash dump")
             }
-            Waiting::StartsCold { node, epoch, after } => write!(
-                f,
-                "{node} was not heard within {after} after it was told to go on into {epoch}: it is started cold"
-            ),
+            Waiting::StartsCold { node, epoch, after } => {
+                write!(
+                    f,
+                    "no heartbeat from {node} within {after} of kexec into epoch {epoch}; power-cycling it"
+                )
+            }
             Waiting::FirstHeartbeat { node, epoch } => {
-                write!(f, "waiting for the first heartbeat of {node} in {epoch}")
+                write!(f, "waiting for the first heartbeat from {node} in epoch {epoch}")
             }
-            Waiting::PlanRunning { plan } => write!(f, "failover {plan} is under way"),
-            Waiting::NothingToMove => write!(f, "it carries no instance: nothing to move"),
+            Waiting::PlanRunning { plan } => write!(f, "failover {plan} is in progress"),
+            Waiting::NothingToMove => write!(f, "it has no instance: nothing to move"),
             Waiting::Quarantined => {
                 write!(f, "quarantined: fenced and not yet released (`hactl node release`)")
             }
             Waiting::Unclean { why } => {
                 write!(
                     f,
-                    "quarantined: it could not be cleaned ({why}); see to it, then `hactl node release` again"
+                    "quarantined: it could not be cleaned ({why}); fix that, then run `hactl node release` again"
                 )
             }
             Waiting::QuarantinedButOn { node } => {
-                write!(f, "{node} is quarantined and must not run, but its power is on: it is switched off")
+                write!(f, "{node} is quarantined but powered on; powering it off")
             }
             Waiting::OldNodeOn { node } => {
                 write!(
@@ -377,10 +392,7 @@ impl fmt::Display for Waiting {
                 )
             }
             Waiting::QuarantinedButAlive { node } => {
-                write!(
-                    f,
-                    "{node} is quarantined and must not run, but it beats: look at its power and its BMC"
-                )
+                write!(f, "{node} is quarantined but still sends heartbeats; check its power and its BMC")
             }
         }
     }

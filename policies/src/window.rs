@@ -117,7 +117,9 @@ impl Hour {
         match self {
             Hour::Any => None,
             Hour::Inside { window, .. } => Some(format!("inside {window} UTC")),
-            Hour::Outside { begins, .. } => Some(format!("outside; the next begins {}", minute(*begins))),
+            Hour::Outside { begins, .. } => {
+                Some(format!("outside; the next window starts {}", minute(*begins)))
+            }
         }
     }
 }
@@ -170,7 +172,7 @@ impl FromStr for Window {
 const EXAMPLE: &str = "write days and hours, as in \"Mon..Fri 08:00-18:00\", or hours alone";
 
 fn time(text: &str) -> Result<u64, String> {
-    let bad = || format!("{text:?} is no time of day; write hours and minutes, as in 08:30");
+    let bad = || format!("{text:?} is not a time of day; write hours and minutes, as in 08:30");
     let (hours, minutes) = text.split_once(':').ok_or_else(bad)?;
     let number = |text: &str| -> Option<u64> {
         (text.len() == 2 && text.bytes().all(|b| b.is_ascii_digit())).then(|| text.parse().ok())?
@@ -189,7 +191,7 @@ fn days_of(text: &str) -> Result<[bool; 7], String> {
         let (first, last) = (day(first)?, day(last)?);
         if first > last {
             return Err(format!(
-                "{part} runs backwards; a week begins on Monday: write its two parts, as in Mon,Sat..Sun"
+                "{part} runs backwards (weeks start on Monday); split it, as in Mon,Sat..Sun"
             ));
         }
         days.iter_mut().take(last + 1).skip(first).for_each(|on| *on = true);
@@ -203,7 +205,7 @@ fn day(text: &str) -> Result<usize, String> {
     DAYS.iter().zip(&DAYS_WHOLE).position(is_it).ok_or_else(|| {
         let likeness = |day: &str| strsim::jaro_winkler(&name, &day.to_ascii_lowercase());
         let nearest = DAYS.iter().max_by(|a, b| likeness(a).total_cmp(&likeness(b))).unwrap_or(&"Mon");
-        format!("{text:?} is no day; did you mean {nearest:?}? They are {}", DAYS.join(", "))
+        format!("{text:?} is not a day; did you mean {nearest:?}? Valid days: {}", DAYS.join(", "))
     })
 }
 
@@ -281,11 +283,14 @@ mod tests {
             why("Mon 08:00-12:00 13:00-14:00"),
             format!("\"Mon 08:00-12:00 13:00-14:00\" is not a window: {example}")
         );
-        let day = "\"Mno 08:00-18:00\" is not a window: \"Mno\" is no day; did you mean \"Mon\"? They are Mon, Tue, Wed, Thu, Fri, Sat, Sun";
+        let day = "\"Mno 08:00-18:00\" is not a window: \"Mno\" is not a day; did you mean \"Mon\"? Valid days: Mon, Tue, Wed, Thu, Fri, Sat, Sun";
         assert_eq!(why("Mno 08:00-18:00"), day);
         assert!(why("Fri..Mon 08:00-18:00").contains("Fri..Mon runs backwards"));
         for time in ["8:00-18:00", "08:60-18:00", "24:01-18:00", "25:00-18:00", "0800-1800", "+8:00-18:00"] {
-            assert!(why(time).contains("is no time of day; write hours and minutes, as in 08:30"), "{time}");
+            assert!(
+                why(time).contains("is not a time of day; write hours and minutes, as in 08:30"),
+                "{time}"
+            );
         }
         assert!(why("08:00-08:00").contains("whole days are 00:00-24:00"));
         assert!(why("24:00-02:00").contains("write 00:00 and the next day"));
@@ -323,12 +328,12 @@ mod tests {
         let noon = Now { wall: at(12 * 60), ..LATER };
         assert_eq!(gates(&engine, noon), ["window: inside Mon..Fri 08:00-18:00 UTC"]);
         let evening = Now { wall: at(20 * 60), ..LATER };
-        let asks = "outside of the policy's windows until Tue 2026-11-24 08:00 UTC; until then web may move to s1 once \
-                    somebody says `hactl failover approve web`";
+        let asks = "outside the policy's windows until Tue 2026-11-24 08:00 UTC; moving web to s1 needs approval: \
+                    run `hactl failover approve web`";
         assert_eq!(gates(&engine, evening), [asks]);
         let approve = Command::Approve { instance: "web".parse().unwrap(), reason: "at once".to_owned() };
         commit(&mut engine, approve);
-        let outside = "window: outside; the next begins Tue 2026-11-24 08:00 UTC";
+        let outside = "window: outside; the next window starts Tue 2026-11-24 08:00 UTC";
         assert_eq!(gates(&engine, evening), [outside, "approval: test: at once"]);
     }
 

@@ -27,17 +27,17 @@ impl NodeRecord {
         Some(match self.wiring(level) {
             Wiring::Confirmed { at } if now.since(at) <= CONFIRMED_MAX => return None,
             Wiring::Confirmed { .. } | Wiring::Unconfirmed => format!(
-                "{} has not lately read on while {node} was heard, so its \"off\" proves nothing; \
+                "{} has not recently reported on while {node} was running, so its \"off\" proves nothing; \
                  let {node} run with the device reachable (for a spare: `hactl spare drill {node}`)",
                 device.place()
             ),
             Wiring::OutletOff { outlet } => format!(
-                "outlet {} read off while {node} was heard, so its \"off\" proves nothing; switch it on, or correct `plug`",
+                "outlet {} reported off while {node} was running, so its \"off\" proves nothing; switch it on, or correct `plug`",
                 device.agents().get(outlet).map(AgentDevice::place).unwrap_or_default()
             ),
             Wiring::Wrong => format!(
-                "{} is misconfigured: it read off while {node} was heard; correct `plug` and list every power supply, \
-                 or recable with {node} in maintenance",
+                "{} is misconfigured: it reported off while {node} was running; \
+                 correct `plug` and list every power supply, or recable with {node} in maintenance",
                 device.place()
             ),
         })
@@ -93,7 +93,7 @@ impl ClusterState {
             *slot = wiring;
         }
         let confirmed =
-            |_| format!("{} reads on while {node} is heard, so its \"off\" counts", device.place());
+            |_| format!("{} reports on while {node} is running, so its \"off\" is trusted", device.place());
         let news = record.distrust(level, at).or(before.map(confirmed));
         Ok(news.map(|news| format!("fencing level {} of {node}: {news}", level + 1)))
     }

@@ -74,7 +74,7 @@ impl Desk<'_> {
         Some(match (reading.power?, self.is_heard(node)) {
             (Power::Off, false) => DrillStep::SwitchOn,
             (_, _) => {
-                DrillStep::End(Aborted("the spare is already on; only one that is off is drilled".to_owned()))
+                DrillStep::End(Aborted("the spare is already on; a drill needs it powered off".to_owned()))
             }
         })
     }

@@ -90,7 +90,7 @@ fn notes(trial: &Trial, current: &Policy, track: &Track, candidate: &Played) -> 
     let assumed = candidate.doings.fences.iter().filter(|fence| fence.assumed).count();
     if assumed > 0 {
         notes.push(format!(
-            "fences of the candidate that rest on a kernel that nobody asked at the time, and that counts as mute: {assumed}"
+            "fences by the candidate that assume an unreachable node, because it was not probed at the time: {assumed}"
         ));
     }
     let agentless = |standing: &crate::flight::Standing| {
@@ -99,31 +99,26 @@ fn notes(trial: &Trial, current: &Policy, track: &Track, candidate: &Played) -> 
     if new.suspect_after < old.suspect_after && track.standings.iter().any(agentless) {
         let pace = old.suspect_after;
         notes.push(format!(
-            "nodes without an agent were asked at the pace of {pace}: their shorter silences are not in the record"
+            "nodes without an agent were probed to detect silences of {pace}; shorter ones were not recorded"
         ));
     }
     if new.write_stale_after < old.write_stale_after {
         let limit = old.write_stale_after;
-        notes.push(format!("writes that were late by less than {limit} are not in the record"));
+        notes.push(format!("write delays shorter than {limit} were not recorded"));
     }
     if new.paths_min.is_some() || old.paths_min.is_some() {
-        notes.push(
-            "detection.paths_min is not looked at: which path a heartbeat took is not in the record"
-                .to_owned(),
-        );
+        notes.push("detection.paths_min is ignored: heartbeat paths are not recorded".to_owned());
     }
     if trial.candidate.acting != Acting::default() || current.acting != Acting::default() {
-        notes.push("acting.mode is not looked at: both are played as if they acted by themselves".to_owned());
+        notes.push("acting.mode is ignored: both policies are replayed as `automatic`".to_owned());
     }
     if trial.candidate.applies != current.applies {
-        notes.push(
-            "applies is not looked at: each node is judged by the policy that protected it then".to_owned(),
-        );
+        notes.push("[applies] is ignored: each node keeps the policy it had at the time".to_owned());
     }
     let missing = u64::from(trial.voters).saturating_sub(track.members.len() as u64);
     if missing > 0 {
         notes.push(format!(
-            "members without a record here, which count as blind: {missing} of {}",
+            "members with no record, which therefore cast no vote: {missing} of {}",
             trial.voters
         ));
     }
@@ -131,7 +126,7 @@ fn notes(trial: &Trial, current: &Policy, track: &Track, candidate: &Played) -> 
         candidate.doings.fences.iter().filter(|fence| !fence.really && fence.back_after.is_none()).count();
     if fenced > 0 {
         notes.push(format!(
-            "nodes that the candidate fences and that were not heard again before the record ends: {fenced}"
+            "nodes that the candidate would fence and that stayed silent to the end of the record: {fenced}"
         ));
     }
     notes

@@ -46,16 +46,16 @@ pub struct Trial {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadTrial {
     /// The candidate would replace nothing.
-    #[error("there is no policy {0} in force that the candidate could replace; name one of: {1}")]
+    #[error("there is no policy {0} for the candidate to replace; name one of: {1}")]
     NoSuchPolicy(PolicyId, String),
     /// Too much for one replay.
-    #[error("more than {RECORDS_MAX} records; choose a shorter time")]
+    #[error("more than {RECORDS_MAX} records; choose a shorter period")]
     TooManyRecords,
     /// More members than there can be.
-    #[error("records of more than {MEMBERS_MAX} members")]
+    #[error("cannot replay records from more than {MEMBERS_MAX} members")]
     TooManyMembers,
     /// No verdict could come of these records.
-    #[error("a verdict needs {needed} members, and there are records of {recorded}")]
+    #[error("too few members have records for a verdict: {recorded}, {needed} required")]
     TooFewMembers {
         /// Members that must see a node dead.
         needed: u32,

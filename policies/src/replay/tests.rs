@@ -162,7 +162,7 @@ fn a_quick_policy_would_have_fenced_a_node_that_stalled() {
     assert_eq!(
         said(&story.play(&cautious(&[("detection.suspect_after", "500ms")]))),
         [
-            "candidate: fences n1: silent, and its kernel does not answer",
+            "candidate: fences n1: silent and unreachable",
             "Added n1: - => 20700 assumed back after 500ms, downtime 59500",
         ]
     );
@@ -174,8 +174,8 @@ fn a_more_careful_policy_is_later_by_what_it_waits() {
     assert_eq!(
         said(&story().play(&cautious(&[("detection.suspect_after", "3500ms")]))),
         [
-            "in force: fences n2: silent, and its kernel does not answer",
-            "candidate: fences n2: silent, and its kernel does not answer",
+            "in force: fences n2: silent and unreachable",
+            "candidate: fences n2: silent and unreachable",
             "Later n2: 22200 => 23700, downtime 1500",
         ]
     );
@@ -194,7 +194,7 @@ fn a_more_careful_policy_leaves_alone_what_comes_back() {
     assert_eq!(
         said(&story.play(&cautious(&[("detection.suspect_after", "5s")]))),
         [
-            "in force: fences n1: silent, and its kernel does not answer",
+            "in force: fences n1: silent and unreachable",
             "Avoided n1: 22200 back after 800ms => -, downtime -59200",
         ]
     );
@@ -242,7 +242,7 @@ fn a_gray_node_has_the_slower_deadline_and_a_farewell_needs_none() {
     assert_eq!(said(&replay)[2], "Later n1: 52200 => 62200, downtime 10000");
     let story = Story::new(3, 60_000).told(1, 20_000, &Sign::Gasped(LastGasp::Panic));
     let replay = story.play(&cautious(&[]));
-    assert_eq!(said(&replay)[0], "in force: fences n1: it said farewell");
+    assert_eq!(said(&replay)[0], "in force: fences n1: it reported a kernel panic");
     assert_eq!(replay.in_force.fences[0].at.0 - BEGIN, 20_000);
 }
 
@@ -261,7 +261,7 @@ fn one_fence_at_a_time_and_few_in_ten_minutes() {
     let replay = story.play(&cautious(&[("brakes.fences_in_flight_max", "2")]));
     assert_eq!(
         said(&replay)[2],
-        "in force: withholds n10 at 22202: 1 fences are under way, at most 1 may be, later fenced"
+        "in force: withholds n10 at 22202: fencing limit reached (1 in progress, limit 1); waiting for a fence to finish, later fenced"
     );
     assert_eq!(said(&replay).last().map(String::as_str), Some("Sooner n10: 27201 => 22202, downtime -4999"));
 }
@@ -271,12 +271,9 @@ fn a_trial_that_cannot_be_is_refused() {
     let mut other = trial(&cautious(&[]));
     other.name = "mine".parse().unwrap();
     let refused = replay(&other, []).unwrap_err().to_string();
-    assert_eq!(
-        refused,
-        "there is no policy mine in force that the candidate could replace; name one of: cautious, quick"
-    );
+    assert_eq!(refused, "there is no policy mine for the candidate to replace; name one of: cautious, quick");
     let refused = replay(&trial(&cautious(&[])), []).unwrap_err().to_string();
-    assert_eq!(refused, "a verdict needs 2 members, and there are records of 0");
+    assert_eq!(refused, "too few members have records for a verdict: 0, 2 required");
 }
 
 /// Any signs of any nodes at any moments, as no member would write them down.

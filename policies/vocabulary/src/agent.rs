@@ -143,7 +143,7 @@ impl AgentSwitch {
             return Err("each node names its own port in `ports`; remove the parameter `plug`".to_owned());
         }
         match self.vlan.iter().chain(&self.tagged).find(|vlan| !(1..=4094).contains(*vlan)) {
-            Some(vlan) => Err(format!("vlan {vlan} is not one of 1 to 4094")),
+            Some(vlan) => Err(format!("vlan {vlan} is out of range (1 to 4094)")),
             None => Ok(()),
         }
     }

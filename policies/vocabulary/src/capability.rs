@@ -184,8 +184,11 @@ impl Capabilities {
     /// In words for people, one kind a line.
     pub fn lines(&self) -> Vec<String> {
         let words = |word: &str, text: &Option<String>| text.as_ref().map(|text| format!("{word} {text}"));
-        let cpu =
-            [self.cpus.map(|cpus| format!("{cpus} CPUs")), self.cpu_arch.clone(), self.cpu_model.clone()];
+        let cpu = [
+            self.cpus.map(|cpus| crate::plural::counted(cpus, "CPU")),
+            self.cpu_arch.clone(),
+            self.cpu_model.clone(),
+        ];
         let cpu: Vec<String> = cpu.into_iter().flatten().collect();
         let disks = self.disks.iter().map(|d| format!("{} x {} disk of {}", d.count, d.kind, d.size));
         let nics = self.nics.iter().map(|nics| match nics.rdma {
@@ -232,7 +235,7 @@ pub fn check_texts<'a>(mut texts: impl Iterator<Item = &'a String>) -> Result<()
     let bad = |text: &&String| text.is_empty() || text.len() > CAPABILITY_TEXT_MAX;
     match texts.find(bad) {
         Some(text) => Err(format!(
-            "a capability's text of {} bytes; 1 to {CAPABILITY_TEXT_MAX} are allowed",
+            "a capability value must be 1 to {CAPABILITY_TEXT_MAX} bytes long, not {}",
             text.len()
         )),
         None => Ok(()),
@@ -241,7 +244,9 @@ pub fn check_texts<'a>(mut texts: impl Iterator<Item = &'a String>) -> Result<()
 
 pub fn check_lines(lengths: impl IntoIterator<Item = usize>) -> Result<(), String> {
     match lengths.into_iter().find(|length| *length > CAPABILITY_LINES_MAX) {
-        Some(length) => Err(format!("a list of {length} capabilities is longer than {CAPABILITY_LINES_MAX}")),
+        Some(length) => {
+            Err(format!("a capability list has too many items ({length}, limit {CAPABILITY_LINES_MAX})"))
+        }
         None => Ok(()),
     }
 }
@@ -249,7 +254,7 @@ pub fn check_lines(lengths: impl IntoIterator<Item = usize>) -> Result<(), Strin
 pub fn check_cpus(cpus: Option<u32>) -> Result<(), String> {
     match cpus {
         Some(cpus) if !(1..=CPUS_MAX).contains(&cpus) => {
-            Err(format!("{cpus} CPUs are not one of 1 to {CPUS_MAX}"))
+            Err(format!("CPU count {cpus} is out of range (1 to {CPUS_MAX})"))
         }
         Some(_) | None => Ok(()),
     }
@@ -257,11 +262,11 @@ pub fn check_cpus(cpus: Option<u32>) -> Result<(), String> {
 
 pub fn check_counts(what: &str, mut counts: impl Iterator<Item = u32>) -> Result<(), String> {
     let total = counts.try_fold(0, |total: u32, count| match count {
-        0 => Err(format!("{what}: a count of 0 says nothing")),
+        0 => Err(format!("{what}: the count must be at least 1")),
         count => Ok(total.saturating_add(count)),
     })?;
     if total > CAPABILITY_COUNT_MAX {
-        return Err(format!("{total} {what} are more than {CAPABILITY_COUNT_MAX}"));
+        return Err(format!("too many {what} ({total}, limit {CAPABILITY_COUNT_MAX})"));
     }
     Ok(())
 }
@@ -367,10 +372,14 @@ text!(Speed, "a speed: write a number and a unit, as in 100Mbps, 2.5Gbps or 25Gb
 });
 text!(
     PciId,
-    "a PCI id: write the vendor's four hexadecimal digits, and the device's after a colon: 10de:2330",
+    "a PCI id: write VENDOR or VENDOR:DEVICE, four hexadecimal digits each, as in 10de:2330",
     read_pci
 );
-text!(Trait, "a trait: use 1 to 128 of A-Z, 0-9 and '_', as in HW_CPU_X86_AVX2 or CUSTOM_FPGA", read_trait);
+text!(
+    Trait,
+    "a trait: use 1 to 128 characters from A-Z, 0-9 and '_', as in HW_CPU_X86_AVX2 or CUSTOM_FPGA",
+    read_trait
+);
 
 impl fmt::Display for Bytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -490,12 +499,12 @@ mod tests {
         let check = |text: &str| toml::from_str::<Capabilities>(text).unwrap().check();
         assert_eq!(check("cpus = 64\ndisks = [{ type = \"nvme\", size = \"1TB\", count = 256 }]"), Ok(()));
         for (text, said) in [
-            ("cpus = 0", "0 CPUs are not one of 1 to 8192"),
-            ("firmware = \"\"", "a capability's text of 0 bytes; 1 to 128 are allowed"),
-            ("gpus = [{ pci = \"10de\", count = 0 }]", "gpus: a count of 0 says nothing"),
+            ("cpus = 0", "CPU count 0 is out of range (1 to 8192)"),
+            ("firmware = \"\"", "a capability value must be 1 to 128 bytes long, not 0"),
+            ("gpus = [{ pci = \"10de\", count = 0 }]", "gpus: the count must be at least 1"),
             (
                 "nics = [{ speed = \"1Gbps\", count = 200 }, { speed = \"1Gbps\", count = 57 }]",
-                "257 nics are more than 256",
+                "too many nics (257, limit 256)",
             ),
         ] {
             assert_eq!(check(text), Err(said.to_owned()));

@@ -86,12 +86,12 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Finding::Fine => write!(f, "fine"),
-            Finding::Unclaimed => write!(f, "it is free, and not yet claimed for us"),
+            Finding::Unclaimed => write!(f, "it is free, but not yet claimed by this cluster"),
             Finding::Absent(words) | Finding::Faulty(words) => write!(f, "{words}"),
             Finding::Unprovable(why) => {
-                write!(f, "isolation cannot be proven, so a failover needs power seen off: {why}")
+                write!(f, "isolation cannot be proven, so a failover needs a confirmed power-off: {why}")
             }
-            Finding::CannotTell(words) => write!(f, "cannot tell: {words}"),
+            Finding::CannotTell(words) => write!(f, "status unknown: {words}"),
         }
     }
 }

@@ -147,29 +147,33 @@ impl FenceDevice {
     pub fn check(&self) -> Result<(), String> {
         match self {
             FenceDevice::Ipmi { cipher_suite: 3 | 17, .. } => Ok(()),
-            FenceDevice::Ipmi { cipher_suite, .. } => {
-                Err(format!("cipher suite {cipher_suite} is not offered; 17 is the default, 3 for old BMCs"))
-            }
+            FenceDevice::Ipmi { cipher_suite, .. } => Err(format!(
+                "cipher suite {cipher_suite} is not supported; use 17 (the default), or 3 for old BMCs"
+            )),
             FenceDevice::Redfish { url, ca, fingerprint, .. } => {
                 let is_https = url.starts_with("https://");
                 if !is_https && !url.starts_with("http://") {
-                    return Err(format!("Redfish url {url:?} is not https://host"));
+                    return Err(format!("Redfish url {url:?} must have the form https://host"));
                 }
                 match (is_https, ca, fingerprint) {
                     (true, Some(_), None) | (true, None, Some(_)) | (false, None, None) => Ok(()),
-                    (true, None, None) => Err(format!("{url} needs `ca` or `fingerprint` to be known by")),
-                    (true, Some(_), Some(_)) => Err(format!("{url} has `ca` and `fingerprint`; give one")),
+                    (true, None, None) => {
+                        Err(format!("{url} needs `ca` or `fingerprint` to verify its certificate"))
+                    }
+                    (true, Some(_), Some(_)) => {
+                        Err(format!("{url} has both `ca` and `fingerprint`; remove one"))
+                    }
                     (false, ..) => {
-                        Err(format!("{url} is plain http, for which `ca` and `fingerprint` mean nothing"))
+                        Err(format!("{url} is plain http; remove `ca` and `fingerprint`, or use https"))
                     }
                 }
             }
             FenceDevice::Ironic { node, .. } if !is_uuid(node) => Err(format!(
-                "{node:?} is no UUID; Ironic's names change hands (`openstack baremetal node show NAME -c uuid`)"
+                "{node:?} is not a UUID (Ironic names can be reassigned); see `openstack baremetal node show NAME -c uuid`"
             )),
             FenceDevice::Ironic { bmc: Some(bmc), .. } => match **bmc {
                 FenceDevice::Ironic { .. } | FenceDevice::Agent { .. } => {
-                    Err("bmc has to be of the driver ipmi or redfish".to_owned())
+                    Err("bmc must use the driver ipmi or redfish".to_owned())
                 }
                 FenceDevice::Ipmi { .. } | FenceDevice::Redfish { .. } => bmc.check(),
             },

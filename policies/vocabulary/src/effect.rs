@@ -194,20 +194,22 @@ impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Action::ShutDown { node } => write!(f, "ask {node} to shut down"),
-            Action::Diagnose { node } => write!(f, "read why {node} died"),
+            Action::Diagnose { node } => write!(f, "read BMC diagnostics of {node}"),
             Action::PowerOff { node, level } => write!(f, "power off {node} (level {})", level + 1),
             Action::Revoke { node, volume, .. } => write!(f, "revoke {volume} from {node}"),
             Action::ClosePort { node, port, .. } => write!(f, "close port {port} of {node}"),
-            Action::Snapshot { volume, name, .. } => write!(f, "keep {volume} as snapshot {name}"),
+            Action::Snapshot { volume, name, .. } => write!(f, "snapshot {volume} as {name}"),
             Action::Attach { node, volume, .. } => write!(f, "attach {volume} to {node}"),
             Action::OpenPort { node, port, vlan, tagged, .. } => {
-                write!(f, "open port {port} of {node} into vlan {}", vlans(*vlan, tagged))
+                write!(f, "open port {port} of {node} on vlan {}", vlans(*vlan, tagged))
             }
             Action::AttachVif { node, port, vif, .. } => write!(f, "attach VIF {vif} to {port} of {node}"),
-            Action::SetBoot { node, instance, epoch, .. } => write!(f, "let {node} boot {instance} {epoch}"),
+            Action::SetBoot { node, instance, epoch, .. } => {
+                write!(f, "set {node} to boot {instance} {epoch}")
+            }
             Action::PowerOn { node } => write!(f, "power on {node}"),
             Action::Claim { node, provider } => write!(f, "claim {node} at {provider}"),
-            Action::Clean { node, provider } => write!(f, "clean {node} by {provider}"),
+            Action::Clean { node, provider } => write!(f, "clean {node} via {provider}"),
             Action::Interrupt { node } => write!(f, "interrupt {node} (NMI)"),
         }
     }
@@ -314,19 +316,21 @@ impl Refusal {
     }
 }
 
+// `apply` stores the texts of `WrongIdentity`, `DeviceRefused`, `HeldByOther`, `NotConfigured` and `Doubt::Failed` when cleaning
+// fails, so rewording them needs a new cluster level.
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Refusal::LeaseEnded => write!(f, "the leader's lease ended before the command could be sent"),
-            Refusal::Withdrawn => write!(f, "it was no longer wanted when it was about to be sent"),
+            Refusal::LeaseEnded => write!(f, "the leader's lease expired before the command could be sent"),
+            Refusal::Withdrawn => write!(f, "the command was withdrawn before it was sent"),
             Refusal::WrongIdentity { expected, found } => {
                 write!(f, "the BMC is another machine's: inventory says {expected}, BMC says {found}")
             }
-            Refusal::NotAdmitted(why) => write!(f, "no session: {why}"),
+            Refusal::NotAdmitted(why) => write!(f, "login failed: {why}"),
             Refusal::Unreachable(what) => write!(f, "unreachable: {what}"),
             Refusal::DeviceRefused(why) => write!(f, "the device refused: {why}"),
             Refusal::TokenTooOld { ours, newest } => {
-                write!(f, "the device has seen a newer command: ours {ours}, newest {newest}")
+                write!(f, "the device has seen a newer command ({newest}; this one is {ours})")
             }
             Refusal::HeldByOther(who) => write!(f, "held by {who}"),
             Refusal::NotConfigured(what) => write!(f, "not configured: {what}"),
@@ -364,10 +368,15 @@ impl fmt::Display for Doubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Doubt::NoAnswer { waited } => write!(f, "no answer in {waited}"),
-            Doubt::NotSeen { waited, last } => write!(f, "accepted, but after {waited} still reads {last}"),
+            Doubt::NotSeen { waited, last } => {
+                write!(f, "accepted, but not confirmed after {waited}; last status: {last}")
+            }
             Doubt::Failed { waited, last } => write!(f, "accepted, and failed after {waited}: {last}"),
             Doubt::LeadershipEnded => {
-                write!(f, "the leader changed before its end was recorded; it may have been done")
+                write!(
+                    f,
+                    "the leader changed before the result was recorded; the command may have taken effect"
+                )
             }
         }
     }

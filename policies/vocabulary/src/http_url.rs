@@ -19,7 +19,7 @@ pub struct HttpUrl {
 
 /// Why a text is no address for an HTTP probe.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no address of an HTTP probe: {why}; write http://HOST:PORT/PATH")]
+#[error("{text:?} is not a valid HTTP probe URL: {why}; write http://HOST:PORT/PATH")]
 pub struct BadUrl {
     text: String,
     why: &'static str,
@@ -66,13 +66,11 @@ impl FromStr for HttpUrl {
             return Err(bad("it is too long"));
         }
         if text.starts_with("https:") {
-            return Err(bad(
-                "a probe speaks plain HTTP only, for a node must not fail because a certificate has expired",
-            ));
+            return Err(bad("probes use plain HTTP only, so that an expired certificate cannot fail a node"));
         }
         let rest = text.strip_prefix("http://").ok_or_else(|| bad("it does not begin with http://"))?;
         if !rest.bytes().all(|byte| byte.is_ascii_graphic()) || rest.contains(['#', '\\', '"', '<', '>']) {
-            return Err(bad("it has a character that an address cannot have"));
+            return Err(bad("it contains an invalid character"));
         }
         let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         if authority.contains('@') {
@@ -88,7 +86,7 @@ impl FromStr for HttpUrl {
                 None => (Some(authority), Some("80")),
             },
         };
-        let host = host.filter(|host| !host.is_empty()).ok_or_else(|| bad("its host cannot be read"))?;
+        let host = host.filter(|host| !host.is_empty()).ok_or_else(|| bad("its host is invalid"))?;
         let digits = |port: &&str| port.bytes().all(|byte| byte.is_ascii_digit());
         let port = port.filter(digits).and_then(|port| port.parse().ok()).filter(|port| *port != 0);
         let target = match target {
@@ -98,7 +96,7 @@ impl FromStr for HttpUrl {
         Ok(HttpUrl {
             authority: authority.to_owned(),
             host: host.to_owned(),
-            port: port.ok_or_else(|| bad("its port is not one of 1 to 65535"))?,
+            port: port.ok_or_else(|| bad("its port is not a number from 1 to 65535"))?,
             target,
         })
     }

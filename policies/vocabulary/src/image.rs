@@ -53,14 +53,16 @@ impl Image {
         if let Image::Linux { initrd, .. } = self
             && initrd.len() > INITRD_MAX
         {
-            return Err(format!("more than {INITRD_MAX} initrd"));
+            return Err(format!("more than {INITRD_MAX} initrd files"));
         }
         self.each(|text| {
             if text.len() > TEXT_BYTES_MAX {
-                return Err(format!("a text of {} bytes is longer than {TEXT_BYTES_MAX}", text.len()));
+                return Err(format!("a value is too long ({} bytes, limit {TEXT_BYTES_MAX})", text.len()));
             }
             match template(text)?.keys().find(|key| !GAPS.contains(key)) {
-                Some(key) => Err(format!("{{{key}}} is not known; there are {{{}}}", GAPS.join("}, {"))),
+                Some(key) => {
+                    Err(format!("unknown placeholder {{{key}}}; use one of {{{}}}", GAPS.join("}, {")))
+                }
                 None => Ok(text.to_owned()),
             }
         })
@@ -135,9 +137,12 @@ mod tests {
         assert!(image.fill(&filling(None)).unwrap_err().contains("initiator"));
         assert!(image.fill(&filling(Some("a\nb"))).unwrap_err().contains("control character"));
         for (args, why) in [
-            ("{instanze}", "{instanze} is not known; there are {instance}, {epoch}, {node}, {initiator}"),
+            (
+                "{instanze}",
+                "unknown placeholder {instanze}; use one of {instance}, {epoch}, {node}, {initiator}",
+            ),
             ("a\nboot", "control character"),
-            (&"x".repeat(TEXT_BYTES_MAX + 1), "longer than 2048"),
+            (&"x".repeat(TEXT_BYTES_MAX + 1), "2049 bytes, limit 2048"),
             ("{instance", "{instance"),
         ] {
             assert!(linux(args).check().unwrap_err().contains(why), "{:?}", linux(args).check());

@@ -21,6 +21,7 @@ mod level;
 pub mod mac;
 pub mod network;
 pub mod observation;
+pub mod plural;
 pub mod provider;
 pub mod requirement;
 pub mod snapshot;

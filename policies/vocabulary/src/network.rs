@@ -63,7 +63,7 @@ struct Document {
 
 /// Why something is no network.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a network has either a `vlan`, and may have `tagged` and `mac`, or a `vif` and nothing else")]
+#[error("a network needs either `vlan` (with optional `tagged` and `mac`) or only `vif`")]
 pub struct BadNetwork;
 
 impl TryFrom<Document> for Network {
@@ -137,7 +137,7 @@ mod tests {
             [r#"{}"#, r#"{"vlan":10,"vif":"a"}"#, r#"{"vif":"a","mac":"m"}"#, r#"{"vif":"a","tagged":[1]}"#]
         {
             let error = serde_json::from_str::<Network>(text).unwrap_err();
-            assert!(error.to_string().contains("either a `vlan`"), "{error}");
+            assert!(error.to_string().contains("either `vlan`"), "{error}");
         }
     }
 }

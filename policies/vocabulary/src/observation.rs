@@ -196,21 +196,21 @@ impl fmt::Display for Sight {
                     write!(f, ", last write {age} ago")?;
                 }
                 if let Some(FewPaths { heard, wanted }) = few_paths {
-                    write!(f, ", heard on {heard} of {wanted} paths")?;
+                    write!(f, ", heartbeats on {heard} of {wanted} paths")?;
                 }
                 Ok(())
             }
             Sight::Silent { lasting, never, kernel } => {
                 let kernel = match kernel {
-                    Kernel::Asking => "asking its kernel",
-                    Kernel::Answers => "its kernel answers",
-                    Kernel::Mute => "its kernel is mute",
-                    Kernel::NoProbe => "nothing to ask its kernel by",
+                    Kernel::Asking => "probing",
+                    Kernel::Answers => "replies to ping or TCP probe",
+                    Kernel::Mute => "no reply to ping or TCP probe",
+                    Kernel::NoProbe => "no ping or TCP probe available",
                 };
-                write!(f, "silent for {lasting}{}, {kernel}", if *never { " (never heard)" } else { "" })
+                write!(f, "silent for {lasting}{}, {kernel}", if *never { " (never seen)" } else { "" })
             }
-            Sight::Gasped(LastGasp::Panic) => write!(f, "said that its kernel panicked"),
-            Sight::Gasped(LastGasp::Shutdown) => write!(f, "said that it shuts down"),
+            Sight::Gasped(LastGasp::Panic) => write!(f, "reported a kernel panic"),
+            Sight::Gasped(LastGasp::Shutdown) => write!(f, "reported a shutdown"),
         }
     }
 }
@@ -229,13 +229,13 @@ impl fmt::Display for SelfDoubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SelfDoubt::MostNodesSilent { silent, watched } => {
-                write!(f, "{silent} of {watched} nodes are silent for it; it doubts itself")
-            }
-            SelfDoubt::NotAllBack { silent, watched } => {
                 write!(
                     f,
-                    "most nodes were silent for it a moment ago, and {silent} of {watched} are not back yet"
+                    "no contact with {silent} of {watched} nodes; the member's own network may be at fault"
                 )
+            }
+            SelfDoubt::NotAllBack { silent, watched } => {
+                write!(f, "recently lost contact with most nodes; {silent} of {watched} still missing")
             }
         }
     }

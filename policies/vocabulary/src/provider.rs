@@ -147,7 +147,7 @@ impl CloudAccess {
             }
         };
         if names.into_iter().chain(region).any(|text| text.is_empty() || is_long(text)) {
-            return Err(format!("a text of user, or region, is empty or has more than {TEXT_MAX} bytes"));
+            return Err(format!("region and each value in user must be 1 to {TEXT_MAX} bytes long"));
         }
         check_url("keystone", "https://host:port/v3", keystone, ca.as_ref())
     }
@@ -165,7 +165,7 @@ fn check_url(key: &str, form: &str, url: &str, ca: Option<&String>) -> Result<()
         (Some(("http", _)), Some(_)) => {
             Err(format!("{key} is http://, which uses no `ca`; did you mean https://?"))
         }
-        (_, _) => Err(format!("{key} has to be {form}")),
+        (_, _) => Err(format!("{key} must be {form}")),
     }
 }
 
@@ -313,7 +313,7 @@ impl ProviderKind {
             ProviderKind::Agent(switch) => switch.check(),
             ProviderKind::Boot { urls, images } => {
                 if !(1..=LIST_MAX).contains(&urls.len()) {
-                    return Err(format!("urls has to name 1 to {LIST_MAX} members' boot services"));
+                    return Err(format!("urls must list 1 to {LIST_MAX} members' boot services"));
                 }
                 urls.iter().try_for_each(HttpUrl::check_no_path).map_err(|why| format!("url {why}"))?;
                 if images.len() > IMAGES_MAX || images.keys().any(|name| is_long(name)) {
@@ -340,7 +340,7 @@ impl ProviderKind {
                 let mut texts = pairs.flat_map(|(key, value)| [key, value]).chain(deployments.keys());
                 if deployments.len() > IMAGES_MAX || texts.any(|text| is_long(text)) {
                     return Err(format!(
-                        "more than {IMAGES_MAX} deployments, or a text of one has more than {TEXT_MAX} bytes"
+                        "more than {IMAGES_MAX} deployments, or one has a value of more than {TEXT_MAX} bytes"
                     ));
                 }
                 let mut data = deployments.values().filter_map(|it| it.user_data.as_ref());
@@ -351,13 +351,13 @@ impl ProviderKind {
                 cloud.check()
             }
             ProviderKind::Ovsdb { park_vlan, .. } if !(1..=4094).contains(park_vlan) => {
-                Err("park_vlan is not one of 1 to 4094".to_owned())
+                Err("park_vlan is out of range (1 to 4094)".to_owned())
             }
             ProviderKind::Ovsdb { url, tls, .. } => Err(match (url.split_once("://"), tls) {
                 (Some(("tcp", _)), None) | (Some(("ssl", _)), Some(_)) => return Ok(()),
                 (Some(("tcp", _)), Some(_)) => "url is tcp://, which uses no `tls`; did you mean ssl://?",
                 (Some(("ssl", _)), None) => "url is ssl://, which needs `tls` (ca, certificate, key)",
-                (_, _) => "url has to be tcp://host:port or ssl://host:port",
+                (_, _) => "url must be tcp://host:port or ssl://host:port",
             }
             .to_owned()),
         }

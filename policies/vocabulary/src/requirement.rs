@@ -161,7 +161,7 @@ impl Requirements {
     pub fn missing(&self, has: &Capabilities) -> Option<String> {
         if has.is_empty() && !self.is_empty() {
             // Twelve times "unknown" would hide that one thing is to be done.
-            return Some("nothing is known of its hardware, and the instance requires some".to_owned());
+            return Some("its hardware is unknown, and the instance has hardware requirements".to_owned());
         }
         self.missing_as("needed", has)
     }

@@ -40,9 +40,7 @@ impl SnapshotName {
 
 /// Why a text is not the name of a snapshot of ours.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "{text:?} is not a snapshot of ours: those are called {BEGIN}fN, after failover N, or {BEGIN}bN, after backup N"
-)]
+#[error("{text:?} is not a valid snapshot name: expected {BEGIN}fN (failover N) or {BEGIN}bN (backup N)")]
 pub struct BadSnapshotName {
     text: String,
 }

@@ -12,7 +12,7 @@ pub const LIST_MAX: usize = 64;
 /// Why a text is not a name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{text:?} is not a name: use 1 to 63 of a-z, 0-9, '-', '.' and '_', beginning with a letter or a digit"
+    "{text:?} is not a name: use 1 to 63 characters from a-z, 0-9, '-', '.' and '_', beginning with a letter or a digit"
 )]
 pub struct BadName {
     text: String,
@@ -180,7 +180,7 @@ impl Millis {
 
 /// Why a text is not a length of time.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is not a length of time: write a number and a unit, as in 250ms, 2s, 10m, 1h or 7d")]
+#[error("{text:?} is not a duration: write a number and a unit, as in 250ms, 2s, 10m, 1h or 7d")]
 pub struct BadMillis {
     text: String,
 }
