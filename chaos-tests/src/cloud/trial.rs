@@ -74,7 +74,7 @@ pub enum Trial {
 }
 
 /// What begins with a failover's steps, in their order, as events tell them.
-const STEPS: [&str; 5] = [": power off ", ": revoke ", ": attach ", ": attach VIF ", ": let "];
+const STEPS: [&str; 5] = [": power off ", ": revoke ", ": attach ", ": attach VIF ", ": set "];
 
 impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -179,7 +179,7 @@ impl Trial {
             Trial::NeutronAway => away(site, node, "neutron", ": close port ").await,
             Trial::CinderAway => away(site, node, "cinder-api", ": revoke ").await,
             Trial::LeaderDiesFencing => leader_dies(site, node, ": power off ").await,
-            Trial::LeaderDiesDeploying => leader_dies(site, node, ": let ").await,
+            Trial::LeaderDiesDeploying => leader_dies(site, node, ": set ").await,
             Trial::TokenRevoked => token_revoked(site, node).await,
             Trial::VolumeDetaching => {
                 let volume = &site.belongings(self.pool())?.volume;
@@ -255,19 +255,19 @@ async fn token_revoked(site: &Site, node: &NodeId) -> Result<(), DemoError> {
 async fn spare_fails(site: &Site, node: &NodeId) -> Result<(), DemoError> {
     let events = site.members.events();
     site.machines.hang(node)?;
-    site.members.told(events, ": let ").await?;
+    site.members.told(events, ": set ").await?;
     let lines = site.members.failovers().await?;
     let spare = lines.iter().filter(|line| !line.phase.is_over()).find_map(|line| line.spare.clone());
     let spare = spare.ok_or_else(|| unexpected("no failover is under way".to_owned()))?;
     site.bed.bmc(site.described(&spare)?, "freeze").await?;
-    site.members.told(events, &format!("gives {spare} up")).await
+    site.members.told(events, &format!("gives up on {spare}:")).await
 }
 
 /// Somebody switches a fenced node on: the cluster switches it off again, and has it in maintenance again.
 async fn on_again(site: &Site, node: &NodeId) -> Result<(), DemoError> {
     let (described, events) = (site.described(node)?, site.members.events());
     site.bed.switch_on(described).await?;
-    site.members.told(events, &format!("{node} is quarantined, and its power is on")).await?;
+    site.members.told(events, &format!("{node} is quarantined but powered on")).await?;
     site.bed.fenced(described).await
 }
 

@@ -178,9 +178,9 @@ impl Trial {
                 let intent = Action::PowerOff { node: node(machine)?, level: 0 }.to_string();
                 leader_dies(lab, machine, &intent).await
             }
-            Trial::LeaderDiesMoving => leader_dies(lab, machine, "can touch nothing any more").await,
+            Trial::LeaderDiesMoving => leader_dies(lab, machine, "is fenced: ").await,
             Trial::LeaderDiesStarting => leader_dies(lab, machine, ": power on ").await,
-            Trial::HotLeaderDies => leader_dies(lab, machine, ": let ").await,
+            Trial::HotLeaderDies => leader_dies(lab, machine, ": set ").await,
             Trial::BmcDies
             | Trial::Thaw
             | Trial::TwoAtOnce
@@ -334,7 +334,7 @@ async fn hot_spare_hangs(lab: &Lab) -> Result<String, DemoError> {
     let moving = Moving::begin(lab, 1).await?;
     let events = lab.members.events();
     lab.fault(moving.from, Fault::Hang).await?;
-    lab.members.told(events, &format!(": let node-{spare} boot ")).await?;
+    lab.members.told(events, &format!(": set node-{spare} to boot ")).await?;
     lab.fault(spare, Fault::Hang).await?;
     let before = lab.console(spare)?.len();
     let moved = moving.end(lab).await?;
@@ -359,7 +359,7 @@ async fn spare_dies(lab: &Lab) -> Result<String, DemoError> {
     // It is on, or the BMC would switch it on later.
     lab.members.told(events, &format!("{} done", Action::PowerOn { node: spare.clone() })).await?;
     lab.rack.fault(&spare, Fault::PowerLoss).await;
-    lab.members.told(events, &format!("gives {spare} up")).await?;
+    lab.members.told(events, &format!("gives up on {spare}:")).await?;
     lab.members.set_policy(&[&format!("takeover.start_deadline={START_DEADLINE}")], "a trial").await?;
     let seen = moving.end(lab).await?;
     let (to, _) = lab.placed(1).await?;

@@ -380,7 +380,7 @@ async fn names_become_names_of_ours_and_none_is_taken_twice() {
     let found = Differences::between(&survey, &cluster(&provider, &toml::from_str(hand).unwrap()));
     assert!(found.additions.nodes.iter().all(|node| node.name.as_str() != "web"));
     assert!(
-        found.left_out[0].text.contains("without a fencing device `ironic` of cloud"),
+        found.left_out[0].text.contains("without an `ironic` fence device of cloud"),
         "{:?}",
         found.left_out
     );

@@ -424,7 +424,7 @@ mod tests {
         let (own, own_view) = part(&state, &view, &name("shop"));
         let facts = Facts { state: &own, view: &own_view, now: Wall(0) };
         assert_eq!(facts.instances().len(), 1);
-        assert_eq!(facts.instances()[0].waiting, ["there is no spare"]);
+        assert_eq!(facts.instances()[0].waiting, ["no spare left"]);
         let plan = *own.plans.keys().next().unwrap();
         assert_eq!(facts.failover(plan).unwrap().plan.decision.runners_up, []);
         assert_eq!(facts.effective_policy(&name("web")).unwrap().detail.instances, 1);

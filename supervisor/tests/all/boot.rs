@@ -66,7 +66,7 @@ async fn a_node_is_told_what_the_committed_state_says_of_it() {
     );
     assert!(matches!(role(&daemon, "/boot/mac/52:54:00:00:00:01?epoch=1").await, BootRole::Boots(_)));
     for (path, word) in [
-        ("/boot/mac/52:54:00:00:00:01?epoch=7", "web is in e1, no longer in e7"),
+        ("/boot/mac/52:54:00:00:00:01?epoch=7", "web is in epoch e1, no longer in e7"),
         ("/boot/mac/52:54:00:00:00:02", "s1 is spare"),
         ("/boot/node/s1", "s1 is spare"),
     ] {

@@ -20,6 +20,6 @@ mod tests {
     #[test]
     fn a_false_fence_is_said_with_its_evidence() {
         let said = said(&CHECK, |facts| facts.struck.clear());
-        assert_eq!(said, "failover f6 of node-1: 2 of 2 needed members see it dead; BMC: power on");
+        assert_eq!(said, "failover f6 of node-1: reported down by 2 members, 2 required; BMC: power on");
     }
 }

@@ -100,7 +100,7 @@ fn await_end(pid: &Path) {
 
 #[tokio::test]
 async fn an_agent_and_its_tools_die_when_the_lease_ends_or_the_member_freezes() {
-    for (freezes, why) in [(false, "lease ended"), (true, "this member stalled")] {
+    for (freezes, why) in [(false, "lease expired"), (true, "this member stalled")] {
         let (driver, state) = scripted("SendsLate");
         let permit = UntilStarted { pid: state.path().join("pid"), freezes };
         let error = driver.act(Act::Off, &permit, within(PATIENCE)).await.unwrap_err();

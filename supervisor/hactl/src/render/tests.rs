@@ -32,7 +32,8 @@ pub(crate) fn members() -> Vec<MemberLine> {
         supports_level: Some(if id == 3 { 1 } else { 2 }),
         report_age_ms: age,
         behind: (id > 1).then_some(if id == 4 { 1200 } else { 0 }),
-        doubt: (id == 3).then(|| "3 of 3 nodes are silent for it; it doubts itself".into()),
+        doubt: (id == 3)
+            .then(|| "no contact with 3 of 3 nodes; the member's own network may be at fault".into()),
     };
     vec![member(1, None), member(2, Some(400)), member(3, Some(4200)), member(4, None)]
 }
@@ -90,8 +91,8 @@ fn status_says_each_sentence_once() {
     let mut add =
         |about: String, what: &str| found.attention.push(Attention { about, what: what.into(), next: None });
     for number in 10..30 {
-        add(format!("node/n{number}"), "failed: silent, and its kernel does not answer");
-        add(format!("instance/i{number}"), if number < 13 { "there is no spare" } else { "no spare fits" });
+        add(format!("node/n{number}"), "failed: silent and unreachable");
+        add(format!("instance/i{number}"), if number < 13 { "no spare left" } else { "no spare fits" });
     }
     for number in 10..20 {
         add(format!("member/m{number}"), &format!("has not reported for {number}s"));
@@ -449,7 +450,7 @@ fn unable(why: &str) -> Unable {
 
 #[test]
 fn what_storage_cannot_do_is_told() {
-    let why = ["it keeps a volume only while nobody has it (`snapshot_in_use`)", "cannot tell: no answer"];
+    let why = ["it keeps a volume only while nobody has it (`snapshot_in_use`)", "status unknown: no answer"];
     golden("policy_lint", &super::policy_lint(&why.map(unable), &screen()));
     golden("policy_lint_nothing", &super::policy_lint(&[], &screen()));
 }

@@ -72,7 +72,7 @@ async fn operate(client: &Client) {
     }
     order("/v1/arm").await;
     order("/v1/nodes/n1/fence").await;
-    shows(client, "/v1/events", "n1 can touch nothing any more").await;
+    shows(client, "/v1/events", "n1 is fenced: ").await;
     assert_eq!(pdu.are_on(OUTLET), [false, true]);
 
     shows(client, "/v1/events", "is misconfigured").await;

@@ -77,10 +77,7 @@ async fn policies_are_linted_and_edited() {
     let said = apply(&web.replace("policy = \"quick\"", "labels = { tier = \"gold\" }"));
     assert_eq!(said, ["# web is protected by policy gold: selected by label tier=gold", "# policy gold"]);
     let (code, _, said) = run(&set("silver"), "true");
-    assert!(
-        code == 1 && said.contains("policy gold and policy silver, and neither is more specific"),
-        "{said}"
-    );
+    assert!(code == 1 && said.contains("policies gold and silver both match instance web"), "{said}");
     let (code, _, said) = run(&["policy", "plan", "silver", "applies.labels=tier=gold"], "true");
     assert!(code == 255 && said.contains("neither is more specific"), "{said}");
     let (code, said, _) = run(&["policy", "plan", "gold", "applies.labels="], "true");
@@ -102,7 +99,7 @@ async fn policies_are_linted_and_edited() {
 
     // Nothing that protects anything is deleted, and what is deleted comes back.
     let (code, _, said) = run(&["policy", "delete", "quick", "--reason", "x"], "true");
-    assert!(code == 1 && said.contains("instance web is protected by it"), "{said}");
+    assert!(code == 1 && said.contains("instance web uses it"), "{said}");
     let (code, said, _) = run(&["policy", "delete", "mine", "--reason", "unused"], "true");
     assert_eq!((code, said.as_str()), (0, "admin deleted policy mine: unused\n"));
     assert_eq!(run(&["policy", "get", "mine"], "true").0, 1);

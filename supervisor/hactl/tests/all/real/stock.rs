@@ -81,7 +81,8 @@ async fn a_spare_comes_covers_and_goes() {
     }
     let (code, said, _) = run(&daemon, &["node", "cordon", "s1", "--force"]);
     assert!(
-        code == 0 && said.contains("admin cordoned s1\nadmin forced this, although it takes cover away: "),
+        code == 0
+            && said.contains("admin cordoned s1\nadmin forced this change, although it reduces coverage: "),
         "{said}"
     );
     // Now nothing is covered by it, and nothing needs force.
@@ -149,12 +150,12 @@ async fn the_serial_number_must_be_typed_where_it_is_known() {
 async fn what_is_in_use_is_not_deleted() {
     let (_dir, daemon) = cluster().await;
     let (code, _, said) = run(&daemon, &["provider", "delete", "rack", "--reason", "x"]);
-    assert!(code == 1 && said.contains("node/n1 rely on it"), "{said}");
+    assert!(code == 1 && said.contains("it is still used by ") && said.contains("node/n1"), "{said}");
     let (code, _, said) = run(&daemon, &["node", "delete", "n1", "--reason", "x", "--yes", "CZJ0123456"]);
-    assert!(code == 1 && said.contains("it carries web; move that away or delete it first"), "{said}");
+    assert!(code == 1 && said.contains("it runs web; move or delete that instance first"), "{said}");
     let (code, said, _) =
         run(&daemon, &["instance", "delete", "web", "--reason", "moved to the cloud", "--yes", "web"]);
-    assert!(code == 0 && said.contains("n1 is cordoned: what runs there goes on"), "{said}");
+    assert!(code == 0 && said.contains("n1 is cordoned: it may still be running"), "{said}");
     let found = daemon.store.read(|state| state.nodes[&"n1".parse::<NodeId>().unwrap()].clone());
     assert!(found.cordoned && matches!(found.state, NodeState::Cleaning { plan: None, .. }), "{found:?}");
     // Without the leader's loop nobody says that it has drained.
@@ -184,25 +185,22 @@ async fn nodes_are_switched_and_interrupted_by_hand_where_no_failover_is_crossed
     let (code, _, said) = run(&daemon, &off);
     assert!(code == 2 && said.contains("--yes s1"), "{said}");
     let (code, said, _) = run(&daemon, &[&off[..], &["--yes", "s1"]].concat());
-    assert!(
-        code == 0 && said.starts_with("admin ordered to power off s1 (level 1) by hand: new DIMMs (i"),
-        "{said}"
-    );
+    assert!(code == 0 && said.starts_with("admin asked to power off s1 (level 1): new DIMMs (i"), "{said}");
     let on = ["node", "power", "on", "s1", "--reason", "at once"];
     let (code, _, said) = run(&daemon, &on);
-    assert!(code == 1 && said.contains("`power off s1 (level 1)` is already under way as i"), "{said}");
+    assert!(code == 1 && said.contains("`power off s1 (level 1)` is already in progress (i"), "{said}");
 
     // What is in service is not switched; its kernel may be interrupted, by whoever knows its serial number.
     let (code, _, said) =
         run(&daemon, &["node", "power", "off", "n1", "--reason", "x", "--yes", "CZJ0123456"]);
-    assert!(code == 1 && said.contains("n1 is active with web, not in maintenance: `hactl node"), "{said}");
+    assert!(
+        code == 1 && said.contains("n1 is active with web, not in maintenance; run `hactl node"),
+        "{said}"
+    );
     let nmi = ["node", "nmi", "n1", "--reason", "it hangs", "--yes"];
     assert_eq!(run(&daemon, &[&nmi[..], &["n1"]].concat()).0, 2);
     let (code, said, _) = run(&daemon, &[&nmi[..], &["CZJ0123456"]].concat());
-    assert!(
-        code == 0 && said.starts_with("admin ordered to interrupt n1 (NMI) by hand: it hangs (i"),
-        "{said}"
-    );
+    assert!(code == 0 && said.starts_with("admin asked to interrupt n1 (NMI): it hangs (i"), "{said}");
     let (_, said, _) = run(&daemon, &["node", "show", "n1"]);
     assert!(said.contains("interrupt n1 (NMI) - in progress; admin: it hangs"), "{said}");
 }
@@ -212,7 +210,7 @@ async fn an_instance_is_backed_up_where_its_policy_keeps_backups() {
     let (_dir, daemon) = cluster().await;
     let backup = ["instance", "backup", "web", "--reason", "before the upgrade"];
     let (code, _, said) = run(&daemon, &backup);
-    assert!(code == 1 && said.contains("instance/web: it has no volumes that could be kept"), "{said}");
+    assert!(code == 1 && said.contains("instance/web: it has no volumes to back up"), "{said}");
     let volumes = "[[provider]]\nname = \"pxe\"\nkind = \"boot\"\nurls = [\"http://127.0.0.1:1\"]\nimages = {}\n\
                    [[instance]]\nname = \"web\"\nnode = \"n1\"\npolicy = \"quick\"\nnetworks = [{ vlan = 10 }]\n\
                    volumes = [{ provider = \"rack\", volume = \"vol-web\" }, { provider = \"pxe\", volume = \"vol-db\" }]\n";
@@ -221,14 +219,16 @@ async fn an_instance_is_backed_up_where_its_policy_keeps_backups() {
     assert!(code == 0, "{said}");
     let (code, _, said) = run(&daemon, &backup);
     assert!(
-        code == 1 && said.contains("policy quick keeps no backups; `hactl policy set quick backups.kept=3")
+        code == 1
+            && said.contains(
+                "policy quick keeps no backups; enable them with `hactl policy set quick backups.kept=3"
+            )
     );
     let (code, said, _) = run(&daemon, &["policy", "lint"]);
     assert!(code == 0 && said.starts_with("No problems found"), "{said}");
 
     // Which storage cannot is said before it is set, and after.
-    let cannot =
-        "instance/web: policy quick wants backups of volume vol-db at pxe: the boot service has no volumes";
+    let cannot = "instance/web: policy quick requires backups of volume vol-db at pxe: the boot service has no volumes";
     let (code, said, _) = run(&daemon, &["policy", "plan", "quick", "backups.kept=3"]);
     assert!(code == 1 && said.contains(cannot), "{said}");
     assert_eq!(run(&daemon, &["policy", "set", "quick", "backups.kept=3", "--reason", "upgrades"]).0, 0);
@@ -242,10 +242,10 @@ async fn an_instance_is_backed_up_where_its_policy_keeps_backups() {
     let backups = || daemon.store.read(|state| state.instances[&web].backups.clone());
     until("it is ordered", || !backups().is_empty()).await;
     let (code, _, said) = run(&daemon, &backup);
-    assert!(code == 1 && said.contains("is already under way as i"), "{said}");
+    assert!(code == 1 && said.contains("is already in progress (i"), "{said}");
     let (code, _, said) =
         run(&daemon, &["instance", "delete", "web", "--reason", "x", "--yes", "web", "--force"]);
-    assert!(code == 1 && said.contains("admin ordered backup b"), "{said}");
+    assert!(code == 1 && said.contains("admin requested backup b"), "{said}");
     let (leader, id) = (daemon.store.read(|state| state.leadership).unwrap().epoch, backups()[0].id);
     let refused = Refusal::NotConfigured("the boot service has no volumes".to_owned());
     let ends = [Outcome::Done(Seen::ReadBack(format!("snapshots ha-{id}"))), Outcome::Refused(refused)];
@@ -258,7 +258,7 @@ async fn an_instance_is_backed_up_where_its_policy_keeps_backups() {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(
-        said.contains(&format!("keep vol-web as snapshot ha-{id}: done: read back snapshots ha-{id}")),
+        said.contains(&format!("snapshot vol-web as ha-{id}: done: read back snapshots ha-{id}")),
         "{said}"
     );
     assert!(said.contains(&format!("backup {id} of web: only 1 of 2 volumes were saved")), "{said}");
@@ -266,7 +266,7 @@ async fn an_instance_is_backed_up_where_its_policy_keeps_backups() {
     assert!(said.contains(&format!("{id}: 1 of 2 volumes saved; admin: before the upgrade")), "{said}");
     assert!(said.contains("vol-db at pxe: none, not configured: the boot service has no volumes"), "{said}");
     let (_, said, _) = run(&daemon, &["events", "--about", "instance/web"]);
-    assert!(said.contains(&format!("backup {id} of web is over: 1 of 2 volumes kept")), "{said}");
+    assert!(said.contains(&format!("backup {id} of web finished: 1 of 2 volumes saved")), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -228,7 +228,7 @@ async fn a_tenant_moves_its_own_instance_in_its_own_name() {
     assert_eq!((ordered("web-a"), ordered("web-b")), (None, None));
     let (code, said, told) = evacuate("ann", "web-a");
     assert!(
-        code == 0 && said.contains("tenant/aaaa/ann ordered to move web-a off n1: fan failing"),
+        code == 0 && said.contains("tenant/aaaa/ann requested evacuation of web-a from n1: fan failing"),
         "{said}{told}"
     );
     assert_eq!(ordered("web-a").unwrap().order.by, "tenant/aaaa/ann");

@@ -262,7 +262,7 @@ async fn who_waits_is_told_each_phase_and_how_it_ended() {
         |node: &'static str, wait: &'static str| ["fence", node, "--reason", "x", "--yes", node, wait];
 
     let mut waiting = Running::start(&daemon, &fence("n1", "--wait"));
-    assert_eq!(waiting.says(), "admin ordered to fence n1: x");
+    assert_eq!(waiting.says(), "admin requested a fence of n1: x");
     let plan = hand.begin("n1").await;
     assert_eq!(waiting.tells(), format!("failover {plan}: fence n1"));
     assert_eq!(waiting.tells(), format!("failover {plan}: reserved (after 0ms)"));
@@ -427,7 +427,7 @@ async fn members_come_and_go_and_what_is_left_is_still_bundled() {
     // Nobody is there yet: it is a learner that does not answer.
     let early = [&add[..], &["--learner", "--wait=100ms"]].concat();
     let (code, said, told) = run(&one, &early);
-    assert_eq!((code, said.as_str()), (5, "admin notes: added m2 as a learner\n"), "{told}");
+    assert_eq!((code, said.as_str()), (5, "admin: added m2 as a learner\n"), "{told}");
     let two = Daemon::start(home).await;
     let (code, _, told) = run(&one, &[&add[..], &["--learner", "--wait"]].concat());
     assert!(code == 0 && told.ends_with("m2 has caught up\n"), "{told}");
