@@ -55,11 +55,11 @@ pub struct Notice {
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.to {
-            Some(member) => write!(f, "path {}: send to {member}: ", self.path)?,
-            None => write!(f, "path {}: bind: ", self.path)?,
+            Some(member) => write!(f, "path {}: sending to {member}: ", self.path)?,
+            None => write!(f, "path {}: binding the socket: ", self.path)?,
         }
         match &self.error {
-            Some(error) => write!(f, "{error}; other paths and members are not held up, trying again"),
+            Some(error) => write!(f, "{error}; retrying, other paths and members are not affected"),
             None => f.write_str("works again"),
         }
     }

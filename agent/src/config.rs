@@ -97,7 +97,7 @@ pub enum WriteProbeMode {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    #[error("read {what} {}", file.display())]
+    #[error("cannot read {what} {}", file.display())]
     Read {
         /// What it is for.
         what: &'static str,
@@ -176,7 +176,7 @@ impl Config {
         let no_paths = raw.boot_services.iter().try_for_each(HttpUrl::check_no_path);
         no_paths.map_err(|why| whole(format!("boot_services: {why}")))?;
         if raw.boot_services.len() > MEMBERS_MAX {
-            return Err(whole(format!("boot_services: more than {MEMBERS_MAX} members")));
+            return Err(whole(format!("boot_services: more than {MEMBERS_MAX} members; remove some")));
         }
         let watchdog =
             raw.watchdog.map(|section| section.check(&raw.paths, interval, raw.write_probe.is_some()));
@@ -184,15 +184,15 @@ impl Config {
         let key = match (raw.key, raw.key_file) {
             (Some(key), None) => key,
             (None, Some(path)) => parse_key(&path, &read(&path, "key file")?)?,
-            (None, None) => return Err(whole("no key: write key = \"...\" or key_file = \"...\"".into())),
-            (Some(_), Some(_)) => return Err(whole("both key and key_file: leave one of them out".into())),
+            (None, None) => return Err(whole("no key: set key = \"...\" or key_file = \"...\"".into())),
+            (Some(_), Some(_)) => return Err(whole("both key and key_file are set; remove one".into())),
         };
         let epoch = match (raw.epoch, raw.epoch_file) {
             (Some(epoch), None) => EpochSource::Fixed(epoch),
             (None, Some(path)) => EpochSource::File(path),
             (None, None) => EpochSource::Fixed(Epoch(0)),
             (Some(_), Some(_)) => {
-                return Err(whole("both epoch and epoch_file: leave one of them out".into()));
+                return Err(whole("both epoch and epoch_file are set; remove one".into()));
             }
         };
         let boot = match raw.boot_id {
@@ -227,7 +227,7 @@ fn read_bounded(file: &Path, what: &'static str) -> Result<Zeroizing<String>, Co
         let mut text = Zeroizing::new(String::new());
         std::fs::File::open(file)?.take(FILE_MAX + 1).read_to_string(&mut text)?;
         if text.len() as u64 > FILE_MAX {
-            return Err(std::io::Error::other(format!("it is longer than {FILE_MAX} bytes")));
+            return Err(std::io::Error::other(format!("the file is longer than {FILE_MAX} bytes")));
         }
         Ok(text)
     };
@@ -257,7 +257,7 @@ fn check(paths: &[PathConfig], interval: Millis) -> Result<(), String> {
     for path in paths {
         let (name, count) = (&path.name, path.members.len());
         if !names.insert(name) {
-            return Err(format!("two paths are called {name:?}; the log could not tell them apart"));
+            return Err(format!("two paths are called {name:?}; rename one"));
         }
         if !(1..=MEMBERS_MAX).contains(&count) {
             return Err(format!("path {name:?} has {count} members; there must be 1 to {MEMBERS_MAX}"));
@@ -265,7 +265,8 @@ fn check(paths: &[PathConfig], interval: Millis) -> Result<(), String> {
         let source = path.source();
         if let Some(member) = path.members.iter().find(|member| member.is_ipv4() != source.is_ipv4()) {
             return Err(format!(
-                "path {name:?} cannot reach {member} from {source}: IPv4 and IPv6 are mixed"
+                "path {name:?} cannot reach {member} from {source}: IPv4 and IPv6 are mixed; use one \
+                 address family per path"
             ));
         }
     }
@@ -324,7 +325,7 @@ mode = "age-of-file"
     #[test]
     fn a_wrong_key_is_refused_at_its_line_and_not_shown() {
         let error = refused(&GOOD.replace("000102", "zz0102"));
-        assert!(error.contains("agent.toml:3: not a key: write 64 hexadecimal digits"), "{error}");
+        assert!(error.contains("agent.toml:3: invalid key: use 64 hexadecimal digits"), "{error}");
         assert!(!error.contains("zz0102"), "{error}");
         let error = refused(&GOOD.replace("1e1f\"", "1e1f"));
         assert!(error.contains("agent.toml:3: ") && !error.contains("000102"), "{error}");

@@ -170,9 +170,7 @@ fn memory(root: &Path, remarks: &mut Vec<String>) -> Option<Bytes> {
     let info = text(&root.join("proc/meminfo"))?;
     let total = info.lines().find_map(|line| line.strip_prefix("MemTotal:")?.trim().strip_suffix(" kB"))?;
     let bytes = total.trim().parse::<u64>().ok()?.checked_mul(1024)?;
-    remarks.push(
-        "memory is what the kernel has left of it: there are no memory blocks to be counted".to_owned(),
-    );
+    remarks.push("memory excludes what the kernel reserves, because sysfs lists no memory blocks".to_owned());
     Some(Bytes(bytes / GIB * GIB)).filter(|bytes| bytes.0 > 0)
 }
 
@@ -217,7 +215,9 @@ fn nics(root: &Path, remarks: &mut Vec<String>) -> Vec<Nics> {
     let mut found = BTreeMap::new();
     let mut count = |port: &str, speed: Option<u64>, rdma: Option<Rdma>| match speed {
         Some(speed) => *found.entry((Speed(speed), rdma)).or_insert(0) += 1,
-        None => remarks.push(format!("{port} has no link: its speed is not known, it is not among the nics")),
+        None => {
+            remarks.push(format!("{port} has no link, so its speed is unknown and it is left out of `nics`"));
+        }
     };
     for path in entries(&root.join("sys/class/net")).iter().filter(|path| is_port(path)) {
         // -1, or an error, while there is no link.

@@ -42,10 +42,11 @@ pub struct Inventory {
 #[derive(Debug, thiserror::Error)]
 pub enum NotSent {
     #[error(
-        "the hardware takes {found} bytes to tell, more than {INVENTORY_BYTES_MAX}: it is not told; declare it"
+        "hardware inventory not sent: {found} bytes exceed the limit of {INVENTORY_BYTES_MAX}; \
+         declare the hardware in [node.capabilities]"
     )]
     TooLong { found: usize },
-    #[error("write the hardware as JSON")]
+    #[error("cannot encode the hardware inventory as JSON")]
     Json(#[source] serde_json::Error),
 }
 
@@ -53,13 +54,13 @@ pub enum NotSent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadInventory {
     /// Too short or too long, or of another protocol or version.
-    #[error("the datagram is no inventory of version {VERSION}")]
+    #[error("the datagram is not a version {VERSION} inventory")]
     Other,
     /// Not made with this key, or changed on the way.
     #[error("the authentication code is wrong")]
     WrongMac,
     /// Made with the right key, but says what version 1 cannot say.
-    #[error("an authentic inventory that version {VERSION} does not have")]
+    #[error("the inventory is authentic, but invalid for version {VERSION}")]
     Content,
 }
 

@@ -15,9 +15,9 @@ const IMAGE_BYTES_MAX: u64 = 2 << 30;
 
 #[derive(Debug, thiserror::Error)]
 pub enum NoAnswer {
-    #[error("get {url}")]
+    #[error("cannot get {url}")]
     Get { url: String, source: Box<ureq::Error> },
-    #[error("get {url}: {status}")]
+    #[error("cannot get {url}: {status}")]
     Status { url: String, status: StatusCode },
 }
 
@@ -26,7 +26,7 @@ pub enum NotFetched {
     #[error(transparent)]
     NoAnswer(NoAnswer),
     /// There is no memory for it, or it is too large.
-    #[error("keep {url} in memory")]
+    #[error("cannot store {url} in memory")]
     Memory { url: String, source: io::Error },
 }
 
@@ -103,7 +103,7 @@ impl Kept {
 }
 
 fn too_large() -> io::Error {
-    io::Error::other(format!("it is larger than {IMAGE_BYTES_MAX} bytes"))
+    io::Error::other(format!("the file is larger than {IMAGE_BYTES_MAX} bytes"))
 }
 
 /// The mark that a server gives its answer.

@@ -16,7 +16,7 @@ pub struct Key([u8; KEY_BYTES]);
 
 /// Why a text is not a key. Says nothing about the text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("not a key: write 64 hexadecimal digits (32 random bytes)")]
+#[error("invalid key: use 64 hexadecimal digits (32 random bytes)")]
 pub struct BadKey;
 
 impl Key {
@@ -86,7 +86,7 @@ mod tests {
     fn a_bad_key_is_refused_without_repeating_it() {
         for bad in ["", "ab", &"a".repeat(63), &"a".repeat(65), &"g".repeat(64), &"ä".repeat(32)] {
             let error = bad.parse::<Key>().unwrap_err().to_string();
-            assert_eq!(error, "not a key: write 64 hexadecimal digits (32 random bytes)");
+            assert_eq!(error, "invalid key: use 64 hexadecimal digits (32 random bytes)");
         }
     }
 

@@ -42,17 +42,17 @@ pub enum News {
 pub enum Trouble {
     #[error(transparent)]
     NotTold(NoAnswer),
-    #[error("{url} does not tell a role")]
+    #[error("{url} did not return a boot role (check boot_services)")]
     Role { url: String, source: serde_json::Error },
-    #[error("image {name} is a disk in the network: only a Linux kernel can be gone on into")]
+    #[error("image {name} is a network disk, but kexec can only start a Linux kernel; use a `linux` image")]
     NoKernel { name: String },
-    #[error("fetch image {name}")]
+    #[error("cannot fetch image {name}")]
     NotFetched {
         name: String,
         /// Which part, and why.
         source: NotFetched,
     },
-    #[error("load the kernel of {name}")]
+    #[error("cannot load the kernel of {name}")]
     Load { name: String, source: io::Error },
 }
 
@@ -159,7 +159,7 @@ impl<T: FnMut(News) -> bool + Send + 'static> Standby<T> {
             BootRole::Halts { why } => News::Halt(why),
             BootRole::Stands { image, prepares: None, .. } => News::Said(match self.foresee(&image) {
                 Ok(()) => told,
-                Err(why) => format!("{told}; beforehand: {}", vocabulary::causes(&why)),
+                Err(why) => format!("{told}; preloading failed: {}", vocabulary::causes(&why)),
             }),
             BootRole::Local { .. } | BootRole::Waits { .. } => News::Said(told),
         }))
@@ -271,10 +271,10 @@ pub(crate) mod tests {
             News::GoOn(_) | News::Halt(_) => panic!("{news:?}"),
         };
         let text = said(news.recv().unwrap());
-        assert!(text.starts_with("get http://127.0.0.1:1/boot/node/s1: "), "{text}");
+        assert!(text.starts_with("cannot get http://127.0.0.1:1/boot/node/s1: "), "{text}");
         assert_eq!(said(news.recv().unwrap()), "waits: an election");
         let text = said(news.recv().unwrap());
-        assert!(text.contains("does not tell a role: unknown variant `strange`"), "{text}");
+        assert!(text.contains("boot role (check boot_services): unknown variant `strange`"), "{text}");
         assert!(matches!(news.recv().unwrap(), News::Halt(why) if why == "s1 is quarantined by f7"));
         let first = asked.recv().unwrap();
         assert!(first.starts_with("get /boot/node/s1 ") && first.contains("prefer: wait=2"), "{first}");
@@ -295,7 +295,8 @@ pub(crate) mod tests {
         let (leader, _asked) = member(vec![told(&role, "a")]);
         let (tell, news) = mpsc::channel();
         Standby::start(vec![leader], "s1".parse().unwrap(), move |what| tell.send(what).is_ok()).unwrap();
-        let expected = "image san is a disk in the network: only a Linux kernel can be gone on into";
+        let expected =
+            "image san is a network disk, but kexec can only start a Linux kernel; use a `linux` image";
         assert!(matches!(news.recv().unwrap(), News::Said(text) if text == expected));
     }
 }

@@ -77,10 +77,10 @@ impl fmt::Display for WhyNot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             WhyNot::FewAnswers { answered, quorum, within } => {
-                write!(f, "{answered} members have answered in the last {within}, {quorum} have to")
+                write!(f, "{answered} members have answered in the last {within}, {quorum} required")
             }
             WhyNot::OldWrite { age, within } => {
-                write!(f, "the last acknowledged disk write is {age} old, more than {within}")
+                write!(f, "the last acknowledged disk write is {age} old (limit {within})")
             }
         }
     }
@@ -177,7 +177,7 @@ impl fmt::Display for Device {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Device::Kernel(file) => write!(f, "watchdog {}", file.display()),
-            Device::Bmc(file) => write!(f, "the BMC's watchdog, through {}", file.display()),
+            Device::Bmc(file) => write!(f, "BMC watchdog {}", file.display()),
         }
     }
 }
@@ -305,7 +305,7 @@ impl Watchdog {
             Ok(last) => Some(last),
             Err(RecvTimeoutError::Disconnected) => None,
             Err(RecvTimeoutError::Timeout) => {
-                Some("a watchdog takes too long to let go; it may act".to_owned())
+                Some("timed out disarming a watchdog; it may still fire".to_owned())
             }
         };
         self.feeders.drain(..).filter_map(last).collect()
@@ -361,8 +361,8 @@ fn step(device: &Device, timeout: Millis, guard: &Guard, armed: &mut Option<Arme
 /// An agent that ends in good order must not reset the node; but one whose node may not live must not save it either.
 fn let_go(device: &Device, guard: &Guard, armed: Armed) -> String {
     match guard.may_feed().map(|()| armed.disarm()) {
-        Ok(Ok(())) => format!("{device}: let go of"),
-        Ok(Err(error)) => format!("{device}: let go of: {error}; it may act yet"),
+        Ok(Ok(())) => format!("{device}: disarmed"),
+        Ok(Err(error)) => format!("{device}: cannot disarm: {error}; it may still fire"),
         Err(why) => format!("{device}: left armed: {why}"),
     }
 }
@@ -371,12 +371,13 @@ fn told(device: &Device, rules: &Rules, course: &Course) -> String {
     match course {
         Course::Waits(why) => format!("{device}: not armed yet: {why}"),
         Course::Fed { timeout } => format!(
-            "{device}: fed, it waits {timeout}; it acts within {} after the last heartbeat that {} members answered",
+            "{device}: fed, timeout {timeout}; it fires within {} of the last heartbeat that {} \
+             members answered",
             bound(rules.heard_within, *timeout),
             rules.quorum
         ),
-        Course::Starves(why) => format!("{device}: not fed any more: {why}"),
-        Course::Fails(error) => format!("{device}: {error}; trying again"),
+        Course::Starves(why) => format!("{device}: no longer fed: {why}"),
+        Course::Fails(error) => format!("{device}: {error}; retrying"),
     }
 }
 

@@ -89,15 +89,15 @@ pub enum WireError {
         /// Its length, or more than 64 if it was cut.
         found: usize,
     },
-    #[error("the datagram does not begin as a heartbeat does")]
+    #[error("the datagram is not a heartbeat")]
     Magic,
-    #[error("heartbeat version {found}; this program knows version {VERSION}")]
+    #[error("heartbeat version {found} is not supported; expected version {VERSION}")]
     Version { found: u8 },
     /// Not made with this key, or changed on the way.
     #[error("the authentication code is wrong")]
     WrongMac,
     /// Made with the right key, but says what version 1 cannot say.
-    #[error("an authentic heartbeat with fields that version {VERSION} does not have")]
+    #[error("the heartbeat is authentic, but its fields are invalid for version {VERSION}")]
     Fields,
 }
 

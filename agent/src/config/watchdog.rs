@@ -50,15 +50,15 @@ impl fmt::Display for WatchdogConfig {
         let (Rules { quorum, heard_within, write_within }, of) = (self.rules, self.members);
         write!(
             f,
-            "{} with {}: fed while {quorum} of {of} members have answered",
+            "{} with timeout {}: fed while {quorum} of {of} members have answered",
             devices.join(", "),
             self.timeout
         )?;
         write!(f, " in the last {heard_within}")?;
         if let Some(write_within) = write_within {
-            write!(f, ", and a disk write in the last {write_within}")?;
+            write!(f, " and a disk write succeeded in the last {write_within}")?;
         }
-        write!(f, "; else it acts within {}", bound(heard_within, self.timeout))
+        write!(f, "; otherwise it fires within {}", bound(heard_within, self.timeout))
     }
 }
 
@@ -86,14 +86,15 @@ impl RawWatchdog {
         let listed = paths.iter().map(|path| path.members.len()).max().unwrap_or(0);
         let members = self.members.unwrap_or(listed);
         if !(listed..=MEMBERS_MAX).contains(&members) {
-            let wrong = "there must be as many as the longest path lists, or more, and at most";
+            let wrong = "it must be at least the number of members on the longest path, and at most";
             return Err(format!("watchdog.members is {members}; {wrong} {MEMBERS_MAX}"));
         }
         let quorum = members / 2 + 1;
         let timeout = self.timeout.unwrap_or(TIMEOUT);
         if !(TIMEOUT_MIN..=LONGEST).contains(&timeout) || !timeout.0.is_multiple_of(1000) {
             return Err(format!(
-                "watchdog.timeout {timeout} is not a number of whole seconds from {TIMEOUT_MIN} to {LONGEST}"
+                "watchdog.timeout {timeout} must be a whole number of seconds from {TIMEOUT_MIN} \
+                 to {LONGEST}"
             ));
         }
         let heard_within = self.heard_within.unwrap_or(HEARD_WITHIN);
@@ -101,14 +102,16 @@ impl RawWatchdog {
         let heard_min = Millis(interval.0 * ASK_EVERY * ASKS_MIN * count);
         if !(heard_min..=LONGEST).contains(&heard_within) {
             return Err(format!(
-                "watchdog.heard_within {heard_within} is not between {heard_min} and {LONGEST}: one heartbeat in \
-                 {ASK_EVERY} (interval {interval}) asks, over one of {count} paths, and each path must be asked {ASKS_MIN} \
-                 times"
+                "watchdog.heard_within {heard_within} is not between {heard_min} and {LONGEST}: it \
+                 must cover {ASKS_MIN} requests on each of {count} paths, and only one heartbeat in \
+                 {ASK_EVERY} (interval {interval}) requests a reply"
             ));
         }
         let write_within = match (self.write_within, has_write_probe) {
             (Some(_), false) => {
-                return Err("watchdog.write_within needs a [write_probe] that tells when was written".into());
+                return Err(
+                    "watchdog.write_within needs a [write_probe]; add one or remove write_within".into()
+                );
             }
             (None, false) => None,
             (within, true) => Some(within.unwrap_or(WRITE_WITHIN)),
@@ -164,7 +167,7 @@ paths = [
         assert_eq!(config.rules, rules);
         let told =
             read("[watchdog]\nmembers = 5\nbmc = \"/dev/ipmi0\"\ntimeout = \"1m\"").unwrap().to_string();
-        let expected = "/dev/ipmi0 with 1m: fed while 3 of 5 members have answered in the last 10s; else it acts within 130s";
+        let expected = "/dev/ipmi0 with timeout 1m: fed while 3 of 5 members have answered in the last 10s; otherwise it fires within 130s";
         assert_eq!(told, expected);
     }
 
@@ -181,11 +184,11 @@ paths = [
         for (line, expected) in [
             ("device = 1", "invalid type"),
             ("devise = \"/d\"", "unknown field `devise`"),
-            ("members = 2", "watchdog.members is 2; there must be as many as the longest path lists"),
+            ("members = 2", "watchdog.members is 2; it must be at least the number of members"),
             ("members = 17", "and at most 16"),
-            ("timeout = \"1s\"", "watchdog.timeout 1s is not a number of whole seconds from 2s to 10m"),
-            ("timeout = \"2500ms\"", "watchdog.timeout 2500ms is not"),
-            ("timeout = \"11m\"", "watchdog.timeout 11m is not"),
+            ("timeout = \"1s\"", "watchdog.timeout 1s must be a whole number of seconds from 2s to 10m"),
+            ("timeout = \"2500ms\"", "watchdog.timeout 2500ms must be"),
+            ("timeout = \"11m\"", "watchdog.timeout 11m must be"),
             ("heard_within = \"7s\"", "watchdog.heard_within 7s is not between 8s and 10m"),
             ("write_within = \"5s\"", "watchdog.write_within needs a [write_probe]"),
         ] {

@@ -167,8 +167,8 @@ fn a_server_is_read_and_printed_as_a_document() {
     let tree = server();
     cards(&tree);
     let hardware = tree.look();
-    let expected = r##"# eno2 has no link: its speed is not known, it is not among the nics
-# mlx5_1 port 1 has no link: its speed is not known, it is not among the nics
+    let expected = r##"# eno2 has no link, so its speed is unknown and it is left out of `nics`
+# mlx5_1 port 1 has no link, so its speed is unknown and it is left out of `nics`
 [node.capabilities]
 cpu_arch = "x86_64"
 cpu_model = "AMD EPYC 9354 32-Core Processor"
@@ -225,7 +225,7 @@ fn what_is_not_there_is_left_out() {
     let hardware = tree.look();
     assert_eq!(hardware.capabilities.memory, Some(Bytes(15 << 30)));
     assert_eq!(hardware.capabilities.boot_mode, Some(BootMode::Bios));
-    assert!(hardware.remarks[0].starts_with("memory is what the kernel has left"));
+    assert!(hardware.remarks[0].starts_with("memory excludes what the kernel reserves"));
     assert_eq!(Hardware::look(tree.root(), "aarch64").capabilities.boot_mode, None);
 }
 

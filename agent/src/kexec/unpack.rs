@@ -22,7 +22,9 @@ pub(super) fn unpack(mut kernel: &File, size_max: u64) -> io::Result<Option<File
     kernel.seek(SeekFrom::Start(start.into()))?;
     let mut plain = file_in_memory("kernel")?;
     if io::copy(&mut GzDecoder::new(kernel).take(size_max + 1), &mut plain)? > size_max {
-        return Err(io::Error::other(format!("it unpacks to more than {size_max} bytes; check `kernel`")));
+        return Err(io::Error::other(format!(
+            "the kernel unpacks to more than {size_max} bytes; check `kernel`"
+        )));
     }
     Ok(Some(plain))
 }

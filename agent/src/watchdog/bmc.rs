@@ -85,7 +85,7 @@ fn arm<C: IpmiConnection<Error = io::Error>>(ipmi: &mut Ipmi<C>, timeout: Millis
     }
     disarm(ipmi)?;
     Err(io::Error::other(format!(
-        "it was told to switch off after {ticks} ticks, and says that it is {timer:?}"
+        "the timer was set to power off after {ticks} ticks, but the BMC reports {timer:?}"
     )))
 }
 
@@ -306,7 +306,7 @@ mod tests {
         let mut ipmi = Ipmi::new(Emulated { lies: true, ..Emulated::default() });
         let error = arm(&mut ipmi, TIMEOUT).unwrap_err().to_string();
         assert!(
-            error.contains("says that it is Timer { timer_use: 4, action: 2, ticks: 600, left: 600 }"),
+            error.contains("the BMC reports Timer { timer_use: 4, action: 2, ticks: 600, left: 600 }"),
             "{error}"
         );
         assert_eq!(ipmi.inner_mut().set, Some([4, 0, 0, 0x10, 0, 0]), "it may count all the same");

@@ -28,7 +28,7 @@ impl Kernel {
     pub(super) fn arm(path: &Path, wanted: Millis) -> io::Result<Self> {
         // Any other file would be written to.
         if !path.metadata()?.file_type().is_char_device() {
-            return Err(io::Error::other("it is no device"));
+            return Err(io::Error::other("not a character device; correct watchdog.device"));
         }
         let file = File::options().write(true).open(path)?;
         let caveat = options(&file).and_then(support::judge);
@@ -95,7 +95,7 @@ fn set(file: &File, wanted: Millis) -> io::Result<Millis> {
         .ok()
         .filter(|seconds| *seconds > 0)
         .map(Millis::secs)
-        .ok_or_else(|| io::Error::other(format!("it says that it waits {seconds} s")))
+        .ok_or_else(|| io::Error::other(format!("the driver reports an invalid timeout of {seconds} s")))
 }
 
 #[cfg(test)]
@@ -120,7 +120,7 @@ mod tests {
     fn what_is_no_watchdog_is_refused_and_files_are_not_written_to() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let refused = |path: &Path| Kernel::arm(path, Millis::secs(10)).err().unwrap().to_string();
-        assert_eq!(refused(file.path()), "it is no device");
+        assert_eq!(refused(file.path()), "not a character device; correct watchdog.device");
         assert_eq!(file.path().metadata().unwrap().len(), 0);
         assert!(refused(Path::new("/dev/null")).contains("Inappropriate ioctl"));
         assert!(refused(Path::new("/nowhere")).contains("No such file"));

@@ -52,9 +52,10 @@ pub(super) fn inspect(sys: &Path, number: (u64, u64)) -> io::Result<Caveat> {
     let options = std::fs::read_to_string(folder.join("options")).ok();
     match options.and_then(|text| u32::from_str_radix(text.trim().trim_start_matches("0x"), 16).ok()) {
         Some(options) => judge(options),
-        None => {
-            Ok(Some("sysfs does not show what it can do; the agent checks and logs that when it arms it"))
-        }
+        None => Ok(Some(
+            "sysfs does not show its capabilities; the agent checks and logs them when it arms \
+                 the watchdog",
+        )),
     }
 }
 

@@ -64,12 +64,12 @@ fn nothing_is_armed_before_the_node_may_live() {
     let nothing = Device::Kernel("/nowhere".into());
     let mut armed = None;
     let course = step(&nothing, Millis::secs(10), &guard, &mut armed);
-    let expected = "watchdog /nowhere: not armed yet: 0 members have answered in the last 10m, 1 have to";
+    let expected = "watchdog /nowhere: not armed yet: 0 members have answered in the last 10m, 1 required";
     assert_eq!(told(&nothing, &rules, &course), expected);
     guard.heard(MemberId(1), crate::beacon::now());
     let course = step(&nothing, Millis::secs(10), &guard, &mut armed);
     let said = told(&nothing, &rules, &course);
-    assert!(said.contains("No such file or directory") && said.ends_with("; trying again"), "{said}");
+    assert!(said.contains("No such file or directory") && said.ends_with("; retrying"), "{said}");
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn each_change_is_said_once() {
     let fed = Course::Fed { timeout: Millis::secs(5) };
     assert_ne!(fed.kind(), Course::Fails(io::ErrorKind::Other.into()).kind());
     let said = told(&Device::Bmc("/dev/ipmi0".into()), &RULES, &fed);
-    let expected = "the BMC's watchdog, through /dev/ipmi0: fed, it waits 5s; it acts within 11s after the last heartbeat \
+    let expected = "BMC watchdog /dev/ipmi0: fed, timeout 5s; it fires within 11s of the last heartbeat \
                     that 2 members answered";
     assert_eq!(said, expected);
 }

@@ -39,6 +39,6 @@ fn a_missing_watchdog_fails_the_check_and_no_bound_is_promised() {
         assert_eq!(output.status.code(), Some(1));
         let error = String::from_utf8(output.stderr).unwrap();
         assert!(error.contains(&format!("missing/{device}: No such file")), "{error}");
-        assert!(!String::from_utf8(output.stdout).unwrap().contains("acts within"));
+        assert!(!String::from_utf8(output.stdout).unwrap().contains("fires within"));
     }
 }

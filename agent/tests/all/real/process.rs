@@ -149,7 +149,11 @@ fn heartbeats_take_every_path_that_works_with_one_sequence() {
     assert_eq!(rig.next(1).sequence, first.sequence);
     assert!(rig.next(0).sequence > first.sequence);
     let said = String::from_utf8(rig.end(Signal::SIGHUP).stderr).unwrap();
-    assert_eq!(said.matches("path dead: bind: ").count(), 1, "told once, not for each heartbeat: {said}");
+    assert_eq!(
+        said.matches("path dead: binding the socket: ").count(),
+        1,
+        "told once, not for each heartbeat: {said}"
+    );
 }
 
 #[test]
@@ -239,7 +243,7 @@ fn a_watchdog_is_armed_once_a_majority_has_answered() {
     let mut said =
         BufReader::new(rig.agent.as_mut().unwrap().stderr.take().unwrap()).lines().map(Result::unwrap);
     assert!(said.any(|line| line.contains("load its driver")), "said before any member answers");
-    let waits = "not armed yet: 0 members have answered in the last 10s, 2 have to";
+    let waits = "not armed yet: 0 members have answered in the last 10s, 2 required";
     assert!(said.any(|line| line.contains(waits)));
     let began = Instant::now();
     for (member, socket) in (1..).zip(&rig.members) {
@@ -256,7 +260,7 @@ fn a_watchdog_is_armed_once_a_majority_has_answered() {
         }
     }
     let line = said.find(|line| line.contains("watchdog /nowhere: No such file or directory"));
-    assert!(line.is_some_and(|line| line.ends_with("trying again")));
+    assert!(line.is_some_and(|line| line.ends_with("retrying")));
     assert!(rig.end(Signal::SIGTERM).status.success());
 }
 

@@ -108,13 +108,13 @@ async fn story() {
 async fn fences_itself(member: Member, console: &Path) {
     let said = || std::fs::read_to_string(console).unwrap();
     until(
-        &|| said().contains("watchdog /dev/watchdog: fed, it waits 6s"),
+        &|| said().contains("watchdog /dev/watchdog: fed, timeout 6s"),
         "its watchdog is armed",
         PATIENCE,
         &said,
     )
     .await;
-    assert!(!said().contains("not fed any more"), "it may live: {}", said());
+    assert!(!said().contains("no longer fed"), "it may live: {}", said());
     drop(member);
     let killed = Instant::now();
     let bound = Duration::from_millis(bound(HEARD_WITHIN, WATCHDOG_TIMEOUT).0);
@@ -123,7 +123,7 @@ async fn fences_itself(member: Member, console: &Path) {
     until(&|| said().contains("Initiating system reboot"), "it is reset", PATIENCE, &said).await;
     let took = killed.elapsed();
     assert!(
-        said().contains("not fed any more: 0 members have answered in the last 6s, 1 have to"),
+        said().contains("no longer fed: 0 members have answered in the last 6s, 1 required"),
         "{}",
         said()
     );
