@@ -60,7 +60,8 @@ impl PowerDriver for Outlets {
             Act::On => Power::On,
             Act::Off => Power::Off,
             Act::SoftOff | Act::Interrupt => {
-                let why = "fence agents only switch on and off; for a clean shutdown or an NMI make a BMC the first fencing level";
+                let why = "fence agents can only power on and off; for a clean shutdown or an NMI, make a \
+                     BMC the first fencing level";
                 return Err(DriverError::NotPermitted(Refusal::NotConfigured(why.to_owned())));
             }
         };

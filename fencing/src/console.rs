@@ -44,13 +44,13 @@ enum Listening {
 pub enum NotTyped {
     #[error("the console is {0}")]
     NotListenedTo(String),
-    #[error("the console has not yet taken what was typed before")]
+    #[error("the console's input buffer is full")]
     Full,
 }
 
 impl Default for Console {
     fn default() -> Self {
-        let how = Listening::Not("nobody has listened yet".to_owned());
+        let how = Listening::Not("no session has been opened yet".to_owned());
         let kept = Mutex::new(Kept { bytes: VecDeque::new(), how, typed: vec![] });
         Console { kept, said: watch::Sender::new(0), typing: Notify::new() }
     }
@@ -146,8 +146,8 @@ impl Console {
 impl fmt::Display for Listening {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Listening::Since(since) => write!(f, "listened to since {since:.0}"),
-            Listening::Not(why) => write!(f, "not listened to: {why}"),
+            Listening::Since(since) => write!(f, "connected since {since:.0}"),
+            Listening::Not(why) => write!(f, "not connected: {why}"),
         }
     }
 }
@@ -196,10 +196,10 @@ mod tests {
         let console = Console::default();
         assert_eq!(
             console.type_in(b"root\r").unwrap_err().to_string(),
-            "the console is not listened to: nobody has listened yet"
+            "the console is not connected: no session has been opened yet"
         );
         console.opened(jiff::Timestamp::UNIX_EPOCH);
-        assert_eq!(console.how(), "listened to since 1970-01-01T00:00:00Z");
+        assert_eq!(console.how(), "connected since 1970-01-01T00:00:00Z");
         console.type_in(b"ro").unwrap();
         console.type_in(b"ot\r").unwrap();
         assert_eq!(console.typed(3).await, b"roo");

@@ -96,7 +96,7 @@ pub async fn interrupt(
     match look_first(driver, expected, permit, deadline).await {
         Err(refusal) => return Outcome::Refused(refusal),
         Ok(Look { power: Power::Off, .. }) => {
-            let why = "the node is off: nothing runs there that could be interrupted".to_owned();
+            let why = "the node is off, so it cannot receive an NMI".to_owned();
             return Outcome::Refused(Refusal::DeviceRefused(why));
         }
         Ok(Look { power: Power::On, .. }) => {}
@@ -198,7 +198,7 @@ async fn switch(
     match acted {
         Ok(()) => {}
         Err(error) if error.may_have_happened() => {
-            tracing::debug!(%error, "switch power, looking on");
+            tracing::debug!(%error, "power command not acknowledged; polling the power state");
             unconfirmed = Some(error);
         }
         Err(error) => return Outcome::Refused(error.into()),
@@ -254,7 +254,7 @@ async fn look_until(
                 last = Some(name(&look));
                 seen_before = false;
             }
-            Err(error) => tracing::debug!(%error, "look at power, trying again"),
+            Err(error) => tracing::debug!(%error, "cannot read the power state; retrying"),
         }
         // A device that needs long for an answer gets as long to rest.
         let pause = driver.pause(started.elapsed()).max(asked.elapsed().min(LOOK_PAUSE_MAX));
@@ -275,8 +275,8 @@ fn name(look: &Look) -> String {
     };
     match look.weight {
         Weight::Lasts => power.to_owned(),
-        Weight::Read => format!("{power}, which its owner may undo"),
-        Weight::Noted => format!("{power}, by what was noted earlier"),
+        Weight::Read => format!("{power}, but Ironic may revert that"),
+        Weight::Noted => format!("{power} (cached, not a fresh reading)"),
     }
 }
 

@@ -60,9 +60,10 @@ impl Ironic {
         let read = self.cloud.baremetal().node(&self.node, deadline).await.map_err(unsent)?;
         match read.uuid == self.node {
             true => Ok(read),
-            false => {
-                Err(DriverError::Unclear(format!("Ironic tells of node {}, not of {}", read.uuid, self.node)))
-            }
+            false => Err(DriverError::Unclear(format!(
+                "Ironic returned node {} instead of {}",
+                read.uuid, self.node
+            ))),
         }
     }
 
@@ -81,9 +82,9 @@ impl Ironic {
             Some(PowerState::On) => Power::On,
             Some(PowerState::Off) => Power::Off,
             other => {
-                let why = node.last_error.as_deref().unwrap_or("it does not say why");
+                let why = node.last_error.as_deref().unwrap_or("no reason given");
                 return Err(DriverError::Unclear(format!(
-                    "Ironic does not know the power of node {} ({other:?}): {why}",
+                    "Ironic does not know the power state of node {} ({other:?}): {why}",
                     self.node
                 )));
             }
@@ -110,7 +111,10 @@ impl Ironic {
             node = self.read(deadline).await?;
         }
         if !node.maintenance {
-            let why = format!("node {} is in no maintenance, although Ironic has taken that", self.node);
+            let why = format!(
+                "node {} is not in maintenance, although Ironic accepted the request; check Ironic's log",
+                self.node
+            );
             return Err(DriverError::Refused(why));
         }
         self.learn(|told| (told.is_left_alone, told.complaint) = (true, node.last_error));
@@ -150,7 +154,8 @@ impl Ironic {
         }
         let reason = node.maintenance_reason.as_deref().unwrap_or("no reason given");
         Err(DriverError::Refused(format!(
-            "node {0} is in maintenance ({reason}); once it may run: openstack baremetal node maintenance unset {0}",
+            "node {0} is in maintenance ({reason}); when it is safe to start, run: openstack \
+             baremetal node maintenance unset {0}",
             self.node
         )))
     }
@@ -218,7 +223,7 @@ impl PowerDriver for Ironic {
             (Act::Interrupt, Some(bmc)) => bmc.act(Act::Interrupt, permit, deadline).await,
             (Act::Interrupt, None) => {
                 let why =
-                    "a diagnostic interrupt is sent by the node's BMC itself, which is not described (`bmc`)";
+                    "an NMI needs direct access to the node's BMC; add `bmc` to its `ironic` fencing device";
                 Err(DriverError::Refused(why.to_owned()))
             }
         }

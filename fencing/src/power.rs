@@ -183,7 +183,7 @@ impl DriverError {
     /// A boot override was refused, for this reason.
     pub(crate) fn boot_refused(why: &str) -> DriverError {
         let fix = FenceFault::BootOverride.fix();
-        DriverError::Refused(format!("boot override refused, not switched on: {why}; {fix}"))
+        DriverError::Refused(format!("boot override refused, not powered on: {why}; {fix}"))
     }
 
     /// The error of a step before a power command. Whatever became of that step, the command was not sent.
@@ -266,7 +266,7 @@ impl Bmc {
                 driver.map(Bmc::Redfish).map_err(|wrong| Refusal::NotConfigured(wrong.to_string()))
             }
             FenceDevice::Ironic { .. } | FenceDevice::Agent { .. } => {
-                Err(Refusal::NotConfigured(format!("{} is no BMC", device.place())))
+                Err(Refusal::NotConfigured(format!("{} is not a BMC", device.place())))
             }
         }
     }

@@ -285,7 +285,7 @@ async fn console(lab: &Lab) -> Result<String, DemoError> {
     lab.members
         .look(&format!("the console of {name} to be listened to"), async || {
             Ok(match lab.members.cluster.console(&name).await {
-                Ok(how) if how.starts_with("listened to") => Look::There(()),
+                Ok(how) if how.starts_with("connected since") => Look::There(()),
                 Ok(how) => Look::NotYet(how),
                 Err(error) => Look::NotYet(causes(&error)),
             })

@@ -225,7 +225,8 @@ impl Agent {
             }
             "metadata" => "run the agent with `-o metadata` on this member",
             "on" | "off" => {
-                "check that the account may switch, and that the policy's deadlines suit the device"
+                "check that the account may switch the plug, and that the policy's deadlines are long \
+                 enough for the device"
             }
             _ => "check the address, the plug and the credentials",
         };

@@ -25,7 +25,7 @@ impl Metadata {
         let all = |tag: &'static str| document.descendants().filter(move |node| node.has_tag_name(tag));
         for needed in ["status", "off", "on"] {
             if !all("action").any(|action| action.attribute("name") == Some(needed)) {
-                return Err(format!("it has no action `{needed}`"));
+                return Err(format!("it has no action `{needed}`; use another fence agent"));
             }
         }
         let current = all("parameter").filter(|node| !node.has_attribute("deprecated"));
@@ -43,7 +43,7 @@ impl Metadata {
             return Err(format!("the parameter `{name}` is required; add it"));
         }
         if is_given("plug") && self.0.contains_key("port_as_ip") {
-            return Err("it switches the one machine at `ip` and ignores `plug`; remove `plug`".to_owned());
+            return Err("it controls only the machine at `ip` and ignores `plug`; remove `plug`".to_owned());
         }
         let mut request = Zeroizing::new(String::with_capacity(REQUEST_MAX));
         request.extend(["action=", action, "\n"]);

@@ -50,7 +50,10 @@ impl Guard {
         let child = command(Path::new("/bin/bash"), 0).args(["-c", script]).spawn();
         let child = child.map_err(|error| io::Error::other(format!("/bin/bash: {error}")))?;
         let group = child.id().and_then(|id| i32::try_from(id).ok());
-        Ok(Guard { group: group.ok_or_else(|| io::Error::other("its guard has no process id"))?, child })
+        Ok(Guard {
+            group: group.ok_or_else(|| io::Error::other("cannot get the id of its guard process"))?,
+            child,
+        })
     }
 
     /// Ends, with the reason, once the agent must not send any more.
@@ -109,7 +112,7 @@ async fn talk(agent: &mut Child, request: &str) -> io::Result<Ended> {
     let (Some(mut input), Some(stdout), Some(stderr)) =
         (agent.stdin.take(), agent.stdout.take(), agent.stderr.take())
     else {
-        return Err(io::Error::other("it has no standard streams"));
+        return Err(io::Error::other("cannot open its standard input and output"));
     };
     match input.write_all(request.as_bytes()).await {
         // One that ended without reading says why on standard error.

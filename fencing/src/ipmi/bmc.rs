@@ -90,9 +90,9 @@ pub enum BadSettings {
     Password,
     #[error("k_g: a BMC key has at most {SECRET_MAX} bytes")]
     Kg,
-    #[error("cipher_suite: {0} is not spoken here; use 17, or 3 for a BMC that lacks 17")]
+    #[error("cipher_suite: {0} is not supported; use 17, or 3 for a BMC that lacks 17")]
     CipherSuite(u8),
-    #[error("address: write host:port; the usual port is 623")]
+    #[error("address: use host:port; the usual port is 623")]
     Address,
 }
 
@@ -347,11 +347,11 @@ impl PowerDriver for Bmc {
         let said = self.0.console.last_lines(CONSOLE_LINES_MAX);
         match read {
             Err(error) if lines.is_empty() && said.is_empty() => return Err(error),
-            Err(error) => lines.add(format_args!("cut short: {error}")),
+            Err(error) => lines.add(format_args!("incomplete: {error}")),
             Ok(()) => {}
         }
         if !said.is_empty() {
-            lines.add(format_args!("console, {}, its last lines:", self.0.console.how()));
+            lines.add(format_args!("console, {}, last lines:", self.0.console.how()));
             said.into_iter().for_each(|line| lines.add(line));
         }
         Ok(lines.into_inner())
@@ -381,7 +381,7 @@ impl PowerDriver for Bmc {
             }
             (false, false) => {
                 *listening = JoinSet::new();
-                self.0.console.closed("nobody listens here any more".to_owned());
+                self.0.console.closed("this member has closed the session".to_owned());
             }
             (true, false) | (false, true) => {}
         }
@@ -434,9 +434,7 @@ impl Answered {
             });
         }
         C::parse_success_response(data).map_err(|error| {
-            DriverError::Unclear(format!(
-                "the BMC at {address} gave an answer that cannot be read: {error:?}"
-            ))
+            DriverError::Unclear(format!("the BMC at {address} sent an invalid response: {error:?}"))
         })
     }
 }
@@ -460,7 +458,7 @@ impl Shared {
         let started = Instant::now();
         let mut request = LanMessage::request(message.netfn_raw(), message.cmd(), 0, message.data().to_vec());
         let Ok(mut slot) = timeout_at(deadline, self.session.lock()).await else {
-            return Err(self.unreachable("wait for earlier requests", started));
+            return Err(self.unreachable("queued behind earlier requests", started));
         };
         let (mut sent, mut attempt) = (0, 0u32);
         loop {
@@ -493,7 +491,7 @@ impl Shared {
                 return Err(if may_have_happened {
                     self.no_answer(started)
                 } else {
-                    self.unreachable("ask", started)
+                    self.unreachable("request failed", started)
                 });
             }
             attempt = attempt.saturating_add(1);
@@ -501,7 +499,7 @@ impl Shared {
     }
 
     fn no_answer(&self, started: Instant) -> DriverError {
-        let what = format!("command the BMC at {}", self.settings.address);
+        let what = format!("command to the BMC at {}", self.settings.address);
         DriverError::NoAnswer { what, waited: millis(started.elapsed()) }
     }
 
@@ -537,9 +535,11 @@ impl Shared {
         self.run(&GetDeviceId.into(), None, true, deadline)
             .await
             .map_err(|error| vocabulary::causes(&error))?;
-        let to = timeout_at(deadline, self.resolve(0)).await.map_err(|_| "no address in time".to_owned())?;
+        let to = timeout_at(deadline, self.resolve(0))
+            .await
+            .map_err(|_| "the address lookup timed out".to_owned())?;
         let to = to.map_err(listen::told)?;
-        let line = self.port.line(to).map_err(|error| format!("open a socket: {error}"))?;
+        let line = self.port.line(to).map_err(|error| format!("cannot open a socket: {error}"))?;
         // Nobody waits for it, so it gets the patience of a second attempt.
         let mut live = self.log_in(line, 1, deadline).await.map_err(listen::told)?;
         let message: Message = ActivateSol.into();
@@ -549,13 +549,14 @@ impl Shared {
             return Err(why);
         }
         let activated = ActivateSol::parse_success_response(&answer.data);
-        let activated = activated.map_err(|error| format!("Activate Payload: {error:?}"))?;
+        let activated =
+            activated.map_err(|error| format!("invalid response to Activate Payload: {error:?}"))?;
         // Some BMCs name a wrong or byte-swapped port and use the session's all the same (FreeIPMI,
         // `freeipmi-bugs-issues-and-workarounds.txt`, SOL issues 3 and 12).
         let (named, ours) = (activated.port, to.port());
         if named != ours && named.swap_bytes() != ours {
             let note = format!(
-                "[the BMC names port {named} for its console; if nothing follows, set it to {ours}]\r\n"
+                "[the BMC reports console port {named}; if no output follows, set that port to {ours}]\r\n"
             );
             self.console.add(note.as_bytes());
         }
@@ -584,7 +585,7 @@ impl Shared {
     }
 
     fn no_way(&self, doing: &str, source: io::Error) -> Failed {
-        let what = format!("{doing} the BMC at {}", self.settings.address);
+        let what = format!("cannot {doing} the BMC at {}", self.settings.address);
         Failed::For(DriverError::Unreachable { what, source: Some(source) })
     }
 }

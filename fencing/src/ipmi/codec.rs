@@ -42,7 +42,7 @@ const PLUS_HEADER_LEN: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    #[error("{what} ends too early")]
+    #[error("{what} is truncated")]
     Short { what: &'static str },
     #[error("{what} is too long")]
     Long { what: &'static str },

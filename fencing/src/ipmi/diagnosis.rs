@@ -60,8 +60,8 @@ pub fn chassis_now(status: &ChassisStatus) -> String {
     let wrong = named(&[
         (status.overload, "power overload"),
         (status.interlock, "interlock active"),
-        (status.fault, "fault in the main power"),
-        (status.control_fault, "the last switching attempt failed"),
+        (status.fault, "main power fault"),
+        (status.control_fault, "power control fault"),
         (status.drive_fault, "drive fault"),
         (status.cooling_fault, "cooling or fan fault"),
         (status.intrusion, "chassis open"),
@@ -73,10 +73,10 @@ pub fn chassis_now(status: &ChassisStatus) -> String {
 pub fn chassis_before(status: &ChassisStatus) -> String {
     let bit = |number: u8| status.last_event >> number & 1 == 1;
     let causes = named(&[
-        (bit(0), "the supply failed"),
-        (bit(1), "off by a power overload"),
+        (bit(0), "AC power failed"),
+        (bit(1), "off after a power overload"),
         (bit(2), "off by the interlock"),
-        (bit(3), "off by a power fault"),
+        (bit(3), "off after a power fault"),
         (bit(4), "on by an IPMI command"),
     ]);
     format!("chassis: last power event: {}", causes.unwrap_or_else(|| "none reported".to_owned()))
@@ -92,7 +92,7 @@ pub fn log_size(log: &SelInfo) -> String {
     let full = if log.overflow { "; it overflowed, newer events were lost" } else { "" };
     match log.entries {
         0 => format!("event log: empty{full}"),
-        entries => format!("event log: {entries} entries, the newest first{full}"),
+        entries => format!("event log: {entries} entries, newest first{full}"),
     }
 }
 
@@ -108,7 +108,7 @@ pub fn event(record: &SelRecord) -> String {
             }
             let gone = match event_direction {
                 EventDirection::Assert => "",
-                EventDirection::Deassert => ", no longer",
+                EventDirection::Deassert => ", deasserted",
             };
             // The upper bits say whether bytes 2 and 3 mean anything (IPMI 2.0 table 29-6).
             let data = if data1 & 0xf0 == 0 {
@@ -124,7 +124,7 @@ pub fn event(record: &SelRecord) -> String {
         Some(Entry::OemNotTimestamped { ty, data, .. }) => {
             format!("no time: OEM event {ty:#04x} [{}]", Hex(data))
         }
-        None => format!("record that is not understood [{}]", Hex(&record.raw)),
+        None => format!("unrecognized record [{}]", Hex(&record.raw)),
     }
 }
 

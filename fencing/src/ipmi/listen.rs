@@ -36,7 +36,7 @@ pub(super) async fn listen(bmc: Weak<Shared>, console: Arc<Console>) {
             }
             Err(why) => why,
         };
-        tracing::debug!(why, "a console is not listened to");
+        tracing::debug!(why, "console not connected");
         console.closed(why);
         sleep(pause).await;
         pause = (pause * 2).min(AGAIN_MAX);
@@ -67,7 +67,7 @@ async fn follow(mut live: Live, console: &Console) -> String {
             }
             console.add(&brought.data);
             if brought.ended {
-                return "the BMC has ended it; another session may have it now".to_owned();
+                return "the BMC closed the console; another session may have taken it over".to_owned();
             }
             answers.extend(brought.answer);
         }
@@ -78,7 +78,7 @@ async fn follow(mut live: Live, console: &Console) -> String {
         }
         if Instant::now() >= nudge {
             if live.last_used().elapsed() > SILENT_MAX {
-                return "the BMC has fallen silent".to_owned();
+                return "the BMC stopped responding".to_owned();
             }
             if let Err(failed) = live.nudge().await {
                 return told(failed);

@@ -76,7 +76,7 @@ pub(super) async fn open(
     if proof != check {
         return Err(not_admitted(
             FenceFault::Login,
-            "its session key differs from ours: is a K_g set on the BMC?",
+            "the session keys do not match; check that `k_g` matches the BMC's K_g",
         ));
     }
     let mut live = Live::new(line, session);
@@ -101,7 +101,7 @@ async fn open_session(line: &mut Line, login: &Login, deadline: Instant) -> Resu
     if opened.algorithms != login.suite.algorithms() || opened.bmc_session == 0 {
         return Err(not_admitted(
             FenceFault::Login,
-            "it answered with another cipher suite than the configured one",
+            "it chose a different cipher suite; check `cipher_suite`",
         ));
     }
     Ok(opened)
@@ -141,7 +141,7 @@ async fn rakp12(
         return Ok(handshake);
     }
     abandon(line, opened, Status::INVALID_CHECK);
-    Err(not_admitted(FenceFault::Password, "wrong password, or a user name that it does not know"))
+    Err(not_admitted(FenceFault::Password, "wrong password or unknown user name"))
 }
 
 /// Tells the BMC to free the slot of a half-open session at once (IPMI 2.0 §13.22).
@@ -200,7 +200,7 @@ fn turned_away(status: Status) -> Failed {
 }
 
 fn not_admitted(fault: FenceFault, why: &str) -> Failed {
-    Failed::For(DriverError::NotAdmitted(fault, format!("no session with the BMC: {why}")))
+    Failed::For(DriverError::NotAdmitted(fault, format!("cannot log in to the BMC: {why}")))
 }
 
 /// A new session may do what a USER may, whatever RAKP 1 asked for, until this command (IPMI 2.0 §22.18).
@@ -213,12 +213,13 @@ async fn set_privilege(live: &mut Live, login: &Login, deadline: Instant) -> Res
             FenceFault::Permission,
             "it granted a lower privilege level than the configured one",
         )),
-        (0x80 | 0x81, _) => {
-            Err(not_admitted(FenceFault::Permission, "the user may not have the configured privilege level"))
-        }
+        (0x80 | 0x81, _) => Err(not_admitted(
+            FenceFault::Permission,
+            "the user is not allowed the configured privilege level",
+        )),
         (code, _) => Err(not_admitted(
             FenceFault::Login,
-            &format!("Set Session Privilege Level gave completion code {code:#04x}"),
+            &format!("Set Session Privilege Level failed with completion code {code:#04x}"),
         )),
     }
 }
@@ -245,9 +246,10 @@ impl Failed {
     pub(super) fn from_not_sent(to: std::net::SocketAddr, not_sent: NotSent) -> Failed {
         Failed::For(match not_sent {
             NotSent::Permit(refusal) => DriverError::NotPermitted(refusal),
-            NotSent::Io(source) => {
-                DriverError::Unreachable { what: format!("send to the BMC at {to}"), source: Some(source) }
-            }
+            NotSent::Io(source) => DriverError::Unreachable {
+                what: format!("cannot send to the BMC at {to}"),
+                source: Some(source),
+            },
         })
     }
 }

@@ -171,7 +171,7 @@ async fn read(socket: Arc<UdpSocket>, lines: Arc<Lines>) {
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, "receive from BMCs");
+                tracing::warn!(%error, "cannot receive from BMCs; retrying");
                 tokio::time::sleep(RECEIVE_RETRY).await;
             }
         }
@@ -181,7 +181,7 @@ async fn read(socket: Arc<UdpSocket>, lines: Arc<Lines>) {
 impl Lines {
     fn deliver(&self, from: SocketAddr, datagram: &[u8]) {
         let Some(addressee) = addressee(datagram) else {
-            tracing::debug!(%from, len = datagram.len(), "datagram for no session dropped");
+            tracing::debug!(%from, len = datagram.len(), "datagram dropped: no session id");
             return;
         };
         let inbox = {
@@ -194,11 +194,11 @@ impl Lines {
             route.filter(|route| route.from == from).map(|route| route.inbox.clone())
         };
         let Some(inbox) = inbox else {
-            tracing::debug!(%from, "datagram of an unknown session or a wrong address dropped");
+            tracing::debug!(%from, "datagram dropped: unknown session or wrong source address");
             return;
         };
         if inbox.try_send(datagram.to_vec()).is_err() {
-            tracing::debug!(%from, "datagram dropped: too many wait for this BMC");
+            tracing::debug!(%from, "datagram dropped: the queue for this BMC is full");
         }
     }
 }
@@ -271,7 +271,7 @@ impl Line {
     /// Sends one datagram if that is possible without waiting; for farewells, which may be lost.
     pub(super) fn send_farewell(&self, datagram: &[u8]) {
         if let Err(error) = self.socket.try_send_to(datagram, self.to) {
-            tracing::debug!(to = %self.to, %error, "farewell not sent; the BMC will time the session out");
+            tracing::debug!(to = %self.to, %error, "cannot close the session; the BMC will time it out");
         }
     }
 

@@ -347,8 +347,8 @@ impl Sensor {
 /// The worst limit that a reading has passed (IPMI 2.0 table 35-15).
 fn limit(states: u16) -> Option<&'static str> {
     const LIMITS: [(u16, &str); 6] = [
-        (5, "above its upper limit of what it survives"),
-        (2, "below its lower limit of what it survives"),
+        (5, "above its upper non-recoverable limit"),
+        (2, "below its lower non-recoverable limit"),
         (4, "above its upper critical limit"),
         (1, "below its lower critical limit"),
         (3, "above its upper limit"),
@@ -389,18 +389,18 @@ fn bad_states(kind: u8, states: u8) -> u16 {
 /// read; what is missing was not answered, or not in time.
 pub fn lines(readings: &[(Sensor, SensorReading)], known: usize) -> Vec<String> {
     if known == 0 {
-        return vec!["sensors: the BMC has described none of its own".to_owned()];
+        return vec!["sensors: the BMC lists none of its own".to_owned()];
     }
     let told: Vec<Told<'_>> = readings.iter().filter_map(|(sensor, reading)| sensor.told(reading)).collect();
     let bad: Vec<&Told<'_>> = told.iter().filter(|told| told.is_bad).collect();
     let missing = known.saturating_sub(readings.len());
     let mut summary = format!("sensors: {} read", readings.len());
     if missing > 0 {
-        summary.push_str(&format!(", {missing} not"));
+        summary.push_str(&format!(", {missing} not read"));
     }
     summary.push_str(&match bad.len() {
-        0 => "; none tells of trouble".to_owned(),
-        count => format!("; {count} tell of trouble"),
+        0 => "; none abnormal".to_owned(),
+        count => format!("; {count} abnormal"),
     });
     let wrong = bad.iter().take(BAD_LINES_MAX);
     let wrong = wrong.map(|told| format!("{} sensor {told}", SensorType::from(told.sensor.kind)));
@@ -487,7 +487,7 @@ mod tests {
         assert_eq!(
             lines(&readings, 4),
             [
-                "sensors: 3 read, 1 not; 2 tell of trouble",
+                "sensors: 3 read, 1 not read; 2 abnormal",
                 "Temperature sensor Cpu Temp 102 °C, above its upper critical limit",
                 "Power Supply sensor Psu 2 Power Supply Failure detected, Power Supply input lost (AC/DC)",
                 "power supplies: Psu 1 Presence detected",
@@ -495,8 +495,8 @@ mod tests {
         );
         let unread = SensorReading { value: None, states: 0x3f };
         let [(hot, _), ..] = readings;
-        assert_eq!(lines(&[(hot, unread)], 1), ["sensors: 1 read; none tells of trouble"]);
-        assert_eq!(lines(&[], 0), ["sensors: the BMC has described none of its own"]);
+        assert_eq!(lines(&[(hot, unread)], 1), ["sensors: 1 read; none abnormal"]);
+        assert_eq!(lines(&[], 0), ["sensors: the BMC lists none of its own"]);
     }
 
     #[test]

@@ -49,7 +49,7 @@ impl SolPacket {
     /// # Errors
     /// [`Malformed::Short`].
     pub fn decode(bytes: &[u8]) -> Result<SolPacket, Malformed> {
-        let mut fields = Fields::new("packet of the console", bytes);
+        let mut fields = Fields::new("Serial over LAN packet", bytes);
         let [sequence, acked, accepted, status] = fields.array()?;
         let (sequence, acked) = (sequence & 0x0f, acked & 0x0f);
         Ok(SolPacket { sequence, acked, accepted, status, data: fields.rest().to_vec() })
@@ -182,12 +182,15 @@ impl ActivateSol {
     pub fn why_not(completion: u8) -> Option<String> {
         Some(match completion {
             0x00 => return None,
-            0x80 => "another session has it".to_owned(),
+            0x80 => {
+                "another session is using the console; close it, or run `ipmitool sol deactivate`".to_owned()
+            }
             0x81 | 0xc1 => "Serial over LAN is disabled on the BMC".to_owned(),
-            0x82 => "the BMC gives it to no more sessions".to_owned(),
-            0xd4 => "the BMC denies it to an OPERATOR session; run `ipmitool sol set privilege-level operator` and \
-                     `ipmitool sol payload enable` for this user".to_owned(),
-            code => format!("Activate Payload gave completion code {code:#04x}"),
+            0x82 => "the BMC's limit of console sessions is reached".to_owned(),
+            0xd4 => "the BMC denies the console to an OPERATOR session; run `ipmitool sol set \
+                 privilege-level operator` and `ipmitool sol payload enable` for this user"
+                .to_owned(),
+            code => format!("Activate Payload failed with completion code {code:#04x}"),
         })
     }
 }

@@ -33,7 +33,7 @@ impl Redfish {
             Ok(account) => account.as_ref().map(access).unwrap_or_default(),
             // A fence does not need the account service.
             Err(error) => {
-                tracing::debug!(%error, "read our account; the permission stays unverified");
+                tracing::debug!(%error, "cannot read the BMC account; its permission stays unverified");
                 Access::default()
             }
         }

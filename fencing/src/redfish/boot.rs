@@ -30,7 +30,7 @@ pub(super) async fn set(
     } });
     let without =
         json!({ "Boot": { "BootSourceOverrideEnabled": "Once", "BootSourceOverrideTarget": target } });
-    let what = format!("start from {device}");
+    let what = format!("set boot device {device}");
     let mut refusals = vec![];
     for path in std::iter::once(path.to_owned()).chain(system.settings()) {
         for body in [&with_mode, &without] {

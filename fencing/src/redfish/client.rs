@@ -39,17 +39,17 @@ impl fmt::Debug for Settings {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadSettings {
-    #[error("url: {0}; write https://host")]
+    #[error("url: {0}; use https://host")]
     Url(String),
-    #[error("password: it is no text")]
+    #[error("password: it must be valid UTF-8")]
     Password,
-    #[error("an https url needs `ca` or `fingerprint`, one of them; http needs neither")]
+    #[error("an https url needs either `ca` or `fingerprint`; an http url takes neither")]
     Trust,
     #[error("ca: {0}")]
     Authority(String),
-    #[error("fingerprint: a certificate's SHA-256 has 64 hexadecimal digits, colons between them or not")]
+    #[error("fingerprint: use the certificate's SHA-256, 64 hexadecimal digits with or without colons")]
     Fingerprint,
-    #[error("set up TLS: {0}")]
+    #[error("cannot set up TLS: {0}")]
     Tls(String),
 }
 
@@ -68,7 +68,7 @@ impl Settings {
         let base = Url::parse(url).map_err(|error| BadSettings::Url(error.to_string()))?;
         let has_host = base.host_str().is_some_and(|host| !host.is_empty());
         if !has_host || base.path() != "/" || base.query().is_some() || !base.username().is_empty() {
-            return Err(BadSettings::Url("it has a path, a user or no host".to_owned()));
+            return Err(BadSettings::Url("it must have a host, and no path or user".to_owned()));
         }
         let trust = match (base.scheme(), ca, fingerprint) {
             ("https", Some(ca), None) => Trust::Authority(certificates(ca)?),
@@ -77,7 +77,7 @@ impl Settings {
             }
             ("http", None, None) => Trust::Nobody,
             ("http" | "https", _, _) => return Err(BadSettings::Trust),
-            (other, _, _) => return Err(BadSettings::Url(format!("{other} is not spoken here"))),
+            (other, _, _) => return Err(BadSettings::Url(format!("{other} is not supported"))),
         };
         let password = std::str::from_utf8(password).map_err(|_| BadSettings::Password)?.to_owned();
         let (user, password) = (user.to_owned(), Zeroizing::new(password));
@@ -104,7 +104,7 @@ fn certificates(ca: &str) -> Result<Vec<CertificateDer<'static>>, BadSettings> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(ca.as_bytes()).collect();
     match read {
         Ok(read) if !read.is_empty() => Ok(read),
-        Ok(_) => Err(BadSettings::Authority("no certificate in PEM form".to_owned())),
+        Ok(_) => Err(BadSettings::Authority("no certificate in PEM format".to_owned())),
         Err(error) => Err(BadSettings::Authority(error.to_string())),
     }
 }
@@ -158,7 +158,7 @@ impl Client {
         let (status, body) = connection.exchange(request, deadline).await.map_err(unanswered)?;
         match status {
             StatusCode::OK => serde_json::from_slice(&body)
-                .map_err(|error| DriverError::Unclear(format!("{what}: not as Redfish has it: {error}"))),
+                .map_err(|error| DriverError::Unclear(format!("{what}: invalid Redfish response: {error}"))),
             status => Err(refused(&what, status, &body)),
         }
     }
@@ -252,8 +252,8 @@ mod tests {
         assert!(refused("ftp://10.0.0.1", None, None).starts_with("url: "));
         assert!(refused("https://10.0.0.1/redfish/v1", None, Some(&hash)).starts_with("url: "));
         assert!(refused("https://user@10.0.0.1", None, Some(&hash)).starts_with("url: "));
-        assert!(refused("https://10.0.0.1", None, None).contains("needs `ca` or `fingerprint`"));
-        assert!(refused("http://10.0.0.1", None, Some(&hash)).contains("http needs neither"));
+        assert!(refused("https://10.0.0.1", None, None).contains("either `ca` or `fingerprint`"));
+        assert!(refused("http://10.0.0.1", None, Some(&hash)).contains("takes neither"));
         assert!(refused("https://10.0.0.1", Some("none"), None).starts_with("ca: "));
         assert!(refused("https://10.0.0.1", None, Some("ab:cd")).starts_with("fingerprint: "));
         let colons = vec!["AB"; 32].join(":");

@@ -63,7 +63,7 @@ impl Connector {
         match timeout_at(deadline.min(Instant::now() + REQUEST_MAX), connecting).await {
             Ok(Ok(connection)) if Instant::now() < deadline => Ok(connection),
             Ok(Err(error)) => Err(explain(what, &error)),
-            Ok(Ok(_)) | Err(_) => Err(unreachable(what, "no connection by the deadline")),
+            Ok(Ok(_)) | Err(_) => Err(unreachable(what, "connection timed out")),
         }
     }
 
@@ -91,7 +91,7 @@ pub(super) fn unreachable(what: &str, why: &str) -> DriverError {
 }
 
 fn explain(what: &str, error: &io::Error) -> DriverError {
-    let why = format!("connect: {}", causes(error));
+    let why = format!("cannot connect: {}", causes(error));
     let Some((fault, tls)) = tls_cause(error) else { return unreachable(what, &why) };
     let advice = if let rustls::Error::AlertReceived(
         HandshakeFailure | InsufficientSecurity | ProtocolVersion,
@@ -133,7 +133,7 @@ impl Connection {
                     Ok(_) => break,
                     // A body may end with the connection, without TLS' close_notify. If it is cut short it is no JSON.
                     Err(error) => {
-                        tracing::debug!(%error, "read the end of a BMC's answer");
+                        tracing::debug!(%error, "cannot read the end of the BMC's response");
                         break;
                     }
                 }

@@ -124,9 +124,9 @@ impl Redfish {
             (Some(path), None) => Ok(path.clone()),
             _ => {
                 let ids: Vec<&str> = members.iter().map(|path| model::last(path)).collect();
-                let wanted = wanted.map_or(String::new(), |id| format!("{id:?}, "));
+                let wanted = wanted.map_or(String::new(), |id| format!("{id:?} "));
                 Err(DriverError::Refused(format!(
-                    "{url}: which system? `system` has to name one of: {}; it is {wanted}of {}",
+                    "{url}: cannot select the system {wanted}among {1} found; set `system` to one of: {0}",
                     ids.join(", "),
                     ids.len()
                 )))

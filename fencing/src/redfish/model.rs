@@ -163,7 +163,7 @@ impl System {
             Some("Off") => Ok(Power::Off),
             Some("On" | "PoweringOn" | "PoweringOff" | "Paused") => Ok(Power::On),
             Some(other) => Err(format!("{:?}", cut(other))),
-            None => Err("not told".to_owned()),
+            None => Err("not reported".to_owned()),
         }
     }
 
@@ -180,8 +180,9 @@ impl System {
     /// # Errors
     /// In words, if there is none.
     pub fn reset(&self, wanted: &[Reset]) -> Result<(String, Reset), String> {
-        let action = self.actions.reset.as_ref().ok_or("it has no action to change its power")?;
-        let target = path(action.target.clone()).ok_or("its action to change its power has no path here")?;
+        let action = self.actions.reset.as_ref().ok_or("the system has no ComputerSystem.Reset action")?;
+        let target = path(action.target.clone())
+            .ok_or("the ComputerSystem.Reset action has no valid target on this BMC")?;
         let is_allowed = |reset: &&Reset| {
             action
                 .allowed
@@ -194,7 +195,11 @@ impl System {
                 let words: Vec<&str> = wanted.iter().map(|reset| reset.word()).collect();
                 let allowed =
                     action.allowed.iter().flatten().flatten().map(|word| cut(word)).collect::<Vec<_>>();
-                Err(format!("it does not allow {}, only: {}", words.join(" or "), cut(&allowed.join(", "))))
+                Err(format!(
+                    "the BMC does not allow {}, only: {}",
+                    words.join(" or "),
+                    cut(&allowed.join(", "))
+                ))
             }
         }
     }
@@ -258,8 +263,8 @@ mod tests {
             assert_eq!(power(on), Ok(Power::On), "{on}");
         }
         assert_eq!(power("off"), Err("\"off\"".to_owned()));
-        assert_eq!(system("{}").power(), Err("not told".to_owned()));
-        assert_eq!(system("{\"PowerState\":null}").power(), Err("not told".to_owned()));
+        assert_eq!(system("{}").power(), Err("not reported".to_owned()));
+        assert_eq!(system("{\"PowerState\":null}").power(), Err("not reported".to_owned()));
     }
 
     #[test]
@@ -301,7 +306,7 @@ mod tests {
         let forced = with(target, &allow("\"ForceOn\"")).reset(&wanted);
         assert_eq!(forced, Ok((target.to_owned(), Reset::ForceOn)));
         let refused = with(target, &allow("\"Nmi\"")).reset(&wanted).unwrap_err();
-        assert_eq!(refused, "it does not allow On or ForceOn, only: Nmi");
+        assert_eq!(refused, "the BMC does not allow On or ForceOn, only: Nmi");
         for elsewhere in ["http://10.0.0.9/redfish/v1/x", "/redfish/../etc", "", "/redfish/a b"] {
             assert!(with(elsewhere, "").reset(&wanted).is_err(), "{elsewhere}");
         }

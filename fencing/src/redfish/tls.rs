@@ -110,7 +110,7 @@ impl ServerCertVerifier for Pinned {
             return Ok(ServerCertVerified::assertion());
         }
         let digits: String = found.iter().map(|byte| format!("{byte:02x}")).collect();
-        Err(rustls::Error::General(format!("its certificate has another fingerprint: {digits}")))
+        Err(rustls::Error::General(format!("its certificate has a different fingerprint: {digits}")))
     }
 
     fn verify_tls12_signature(

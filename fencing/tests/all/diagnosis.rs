@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The last line where it is not known which sensors there are.
-const NO_SENSORS: &str = "sensors: not read, for which there are was not read yet";
+const NO_SENSORS: &str = "sensors: not read, because the sensor list is not loaded yet";
 
 /// 2026-11-28 11:07:15 UTC.
 const TIME: [u8; 4] = 1_795_864_035u32.to_le_bytes();
@@ -38,7 +38,7 @@ fn events_are_told_in_words_and_what_has_none_in_digits() {
         (power_off(1), "2026-11-28T11:07:15Z: Power Unit sensor 0x01: Power Off / Power Down"),
         (
             record(2, TIME, 0x09, 1, [0xef, 0x00, 0xff, 0xff]),
-            "2026-11-28T11:07:15Z: Power Unit sensor 0x01: Power Off / Power Down, no longer",
+            "2026-11-28T11:07:15Z: Power Unit sensor 0x01: Power Off / Power Down, deasserted",
         ),
         (
             record(3, TIME, 0x20, 2, [0x6f, 0x01, 0xff, 0xff]),
@@ -67,7 +67,7 @@ fn events_are_told_in_words_and_what_has_none_in_digits() {
         ),
         (
             [9, 0, 0x10, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13],
-            "record that is not understood [0900100102030405060708090a0b0c0d]",
+            "unrecognized record [0900100102030405060708090a0b0c0d]",
         ),
     ];
     for (raw, line) in cases {
@@ -87,12 +87,12 @@ fn the_chassis_tells_its_faults_and_the_last_power_event() {
     let (now, before) = lines(&[0x1e, 0x0f, 0x0d]);
     assert_eq!(
         now,
-        "chassis: power off; power overload, interlock active, fault in the main power, the last switching attempt \
-         failed, drive fault, cooling or fan fault, chassis open"
+        "chassis: power off; power overload, interlock active, main power fault, power control \
+         fault, drive fault, cooling or fan fault, chassis open"
     );
     assert_eq!(
         before,
-        "chassis: last power event: the supply failed, off by a power overload, off by the interlock, off by a power \
+        "chassis: last power event: AC power failed, off after a power overload, off by the interlock, off after a power \
          fault"
     );
     assert_eq!(lines(&[0x00, 0x00, 0x00]).1, "chassis: last power event: none reported");
@@ -117,7 +117,7 @@ async fn the_newest_records_are_told_first_over_gaps_and_steps() {
         lines,
         [
             "chassis: power on; cooling or fan fault",
-            "chassis: last power event: off by a power fault",
+            "chassis: last power event: off after a power fault",
             "event log: empty",
             NO_SENSORS
         ]
@@ -132,7 +132,7 @@ async fn the_newest_records_are_told_first_over_gaps_and_steps() {
     ] {
         bmc.state().log = log.iter().map(|id| power_off(*id)).collect();
         let lines = driver.diagnose(within(10_000)).await.unwrap();
-        assert_eq!(lines[2], format!("event log: {} entries, the newest first", log.len()));
+        assert_eq!(lines[2], format!("event log: {} entries, newest first", log.len()));
         assert_eq!(told_ids(&lines), told, "{lines:#?}");
         assert_eq!(lines.len(), 4 + told.len());
         assert!(told.len() <= RECORDS_MAX);
@@ -166,7 +166,7 @@ async fn a_diagnosis_that_is_cut_short_says_so_and_one_without_anything_is_an_er
     assert!(began.elapsed() < Duration::from_millis(2000), "{:?}", began.elapsed());
     assert_eq!(told_ids(&lines), [9, 8, 7]);
     let last = lines.last().unwrap();
-    assert!(last.starts_with("cut short: ask: no answer from the BMC at 127.0.0.1:"), "{last}");
+    assert!(last.starts_with("incomplete: request failed: no answer from the BMC at 127.0.0.1:"), "{last}");
 
     let deaf = FakeBmc::start(Mood::Deaf).await;
     let error = self::driver(&deaf).diagnose(within(300)).await.unwrap_err();
@@ -218,7 +218,7 @@ async fn sensors_are_told_once_it_is_known_which_there_are() {
         assert_eq!(
             lines[3..],
             [
-                "sensors: 3 read, 1 not; 1 tell of trouble",
+                "sensors: 3 read, 1 not read; 1 abnormal",
                 "Temperature sensor Cpu Temp 102 °C, above its upper critical limit",
                 "temperatures: Inlet Temp 22 °C",
                 "power supplies: Psu 1 Presence detected",

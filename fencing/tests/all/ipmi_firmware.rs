@@ -86,7 +86,7 @@ async fn a_console_is_listened_to_whatever_port_the_bmc_names() {
     driver.listen(true);
     let console = driver.console().unwrap();
     bmc.wait_for("the console is open", |_| console.how().contains("since")).await;
-    assert!(console.last_lines(1).concat().contains("names port 0"));
+    assert!(console.last_lines(1).concat().contains("console port 0"));
 }
 
 #[tokio::test]

@@ -290,7 +290,7 @@ async fn without_maintenance_nothing_is_switched() {
     desk.lock().unwrap().forgets = true;
     let outcome = fenced(&driver, PATIENCE).await;
     let Outcome::Refused(Refusal::DeviceRefused(why)) = &outcome else { panic!("{outcome:?}") };
-    assert!(why.contains("is in no maintenance"), "{why}");
+    assert!(why.contains("is not in maintenance"), "{why}");
     assert_eq!(bmc.lock().unwrap().commands, []);
 }
 

@@ -178,14 +178,14 @@ async fn what_happened_to_a_machine_is_told_newest_first() {
     assert_eq!(
         lines[11..],
         [
-            "sensors: 3 read; none tells of trouble",
+            "sensors: 3 read; none abnormal",
             "temperatures: Cpu Temp 45 °C",
             "power supplies: Psu 1 Presence detected, Psu 2 Presence detected",
         ]
     );
     let events = lines.iter().skip(3).take(8).map(|line| line.split_once("Z: ").unwrap().1);
     let off = "Power Unit sensor 0x01: Power Off / Power Down";
-    let on = "Power Unit sensor 0x01: Power Off / Power Down, no longer";
+    let on = "Power Unit sensor 0x01: Power Off / Power Down, deasserted";
     let ended = "OS Stop/Shutdown sensor 0x02: OS Graceful Shutdown";
     let stopped = "OS Stop/Shutdown sensor 0x02: Run-time Critical Stop";
     assert_eq!(events.collect::<Vec<_>>(), [off, ended, on, off, on, off, stopped, on]);
@@ -194,7 +194,7 @@ async fn what_happened_to_a_machine_is_told_newest_first() {
         [
             "chassis: power off; no fault reported",
             "chassis: last power event: on by an IPMI command",
-            "event log: 8 entries, the newest first",
+            "event log: 8 entries, newest first",
         ]
     );
     rack.stop().await;

@@ -40,7 +40,10 @@ impl Shared {
         let finding = match timeout_at(deadline.min(Instant::now() + TRIAL_MAX), trial).await {
             Ok(Err(Failed::For(error))) => {
                 let FenceFinding { fault, detail, .. } = finding(error);
-                Some(FenceFinding::warning(fault, &format!("only the open session still works: {detail}")))
+                Some(FenceFinding::warning(
+                    fault,
+                    &format!("new logins fail, only the open session still works: {detail}"),
+                ))
             }
             // The BMC has just answered a look; one lost datagram is no finding.
             Ok(Ok(_) | Err(Failed::Silent | Failed::Restart)) | Err(_) => None,

@@ -39,10 +39,12 @@ impl Bmc {
         match self.ask(GetBootDevice, deadline.min(Instant::now() + wait)).await {
             Ok(_) => {}
             Err(DriverError::Refused(why)) => {
-                let detail = format!("read the boot options: {why}");
+                let detail = format!("cannot read the boot options: {why}");
                 access.findings.push(FenceFinding::warning(FenceFault::BootOverride, &detail));
             }
-            Err(error) => tracing::debug!(%error, "read the boot options; the override stays unverified"),
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the boot options; the override stays unverified");
+            }
         }
     }
 

@@ -67,7 +67,7 @@ impl Bmc {
         let (mut id, mut in_pieces) = (0, false);
         for _ in 0..sensors::RECORDS_MAX {
             if !self.0.port.keeps_sessions() {
-                let what = "read the sensor list: stopped to free the session for the leader".to_owned();
+                let what = "stopped reading the sensor list to free the session for the leader".to_owned();
                 return Err(DriverError::Unreachable { what, source: None });
             }
             let asked = Instant::now();
@@ -94,7 +94,7 @@ impl Bmc {
             let whole = GetSdr { reservation: 0, id, offset: 0, count: 0xff };
             match answered(self.ask(whole, soon()).await)? {
                 Ok(record) => return Ok(record),
-                Err(why) => tracing::debug!(%why, "read a sensor's record in pieces"),
+                Err(why) => tracing::debug!(%why, "cannot read a sensor record whole; reading it in parts"),
             }
             *in_pieces = true;
         }
@@ -118,7 +118,7 @@ impl Bmc {
     pub(super) async fn read_sensors(&self, lines: &mut Lines, deadline: Instant) -> Result<(), DriverError> {
         let known = lock(&self.0.sensors).as_ref().map(|learned| Arc::clone(&learned.sensors));
         let Some(known) = known else {
-            lines.add("sensors: not read, for which there are was not read yet");
+            lines.add("sensors: not read, because the sensor list is not loaded yet");
             return Ok(());
         };
         let mut readings = Vec::new();
@@ -126,7 +126,7 @@ impl Bmc {
         for sensor in known.iter() {
             match answered(self.ask(ReadSensor { number: sensor.number }, deadline).await) {
                 Ok(Ok(reading)) => readings.push((sensor.clone(), reading)),
-                Ok(Err(why)) => tracing::debug!(%why, number = sensor.number, "read a sensor"),
+                Ok(Err(why)) => tracing::debug!(%why, number = sensor.number, "cannot read a sensor"),
                 Err(error) => {
                     ended = Err(error);
                     break;
@@ -162,7 +162,7 @@ pub(in super::super) async fn learn(bmcs: Arc<Mutex<Vec<Weak<Shared>>>>) {
             }
             learning.spawn(async move {
                 if let Err(error) = Bmc(bmc).learn_sensors(Instant::now() + LEARN_MAX).await {
-                    tracing::debug!(%error, "read which sensors a BMC has");
+                    tracing::debug!(%error, "cannot read the BMC's sensor list");
                 }
             });
         }

@@ -271,9 +271,9 @@ async fn what_ipmitool_logged_is_diagnosed() {
     let want = [
         "chassis: power on; no fault reported",
         "chassis: last power event: none reported",
-        "event log: 5 entries, the newest first",
+        "event log: 5 entries, newest first",
         "Watchdog 2 sensor 0x03: Power Down",
-        "Power Supply sensor 0x60: Power Supply Failure detected, no longer",
+        "Power Supply sensor 0x60: Power Supply Failure detected, deasserted",
         "Memory sensor 0x53: Uncorrectable ECC / other uncorrectable memory error",
         "Temperature sensor 0x30: Upper Critical - going high [data 59 66 64]",
     ];
@@ -324,7 +324,7 @@ async fn sensors_are_told_by_name_with_what_is_wrong() {
     assert_eq!(
         lines[sensors..],
         [
-            "sensors: 2 read; 1 tell of trouble",
+            "sensors: 2 read; 1 abnormal",
             "Power Supply sensor PSU1 Power Supply input lost (AC/DC)",
             "temperatures: Cpu temp 45 °C",
         ]
@@ -347,7 +347,7 @@ async fn console_says(console: &Console, wish: impl Fn(&[u8]) -> bool) {
 
 async fn is_listened_to(console: &Console) {
     let deadline = within(20);
-    while !console.how().starts_with("listened to since ") {
+    while !console.how().starts_with("connected since ") {
         assert!(Instant::now() < deadline, "{}", console.how());
         sleep(Duration::from_millis(10)).await;
     }
@@ -386,7 +386,7 @@ async fn what_the_console_says_is_kept_and_told() {
     let lines = bmc.diagnose(within(20)).await.unwrap();
     assert_eq!(lines.last().unwrap(), "Kernel panic - not syncing: Fatal exception");
     let head = &lines[lines.len() - 16];
-    assert!(head.starts_with("console, listened to since ") && head.ends_with(", its last lines:"), "{head}");
+    assert!(head.starts_with("console, connected since ") && head.ends_with(", last lines:"), "{head}");
     // Given back, another has it at once.
     bmc.listen(false);
     let other = sim.bmc();

@@ -113,7 +113,7 @@ async fn sushy_emulator_is_fenced_and_switched_on() {
     assert_eq!(renewed.blocker(), Some(vocabulary::FenceFault::Certificate));
 
     let which = sushy.driver(&sushy.fingerprint(), None).look(within(PATIENCE)).await.unwrap_err();
-    assert!(which.to_string().contains("which system? `system` has to name one of: "), "{which}");
+    assert!(which.to_string().contains("found; set `system` to one of: "), "{which}");
     let pinned = sushy.driver(&"ab".repeat(32), Some(SUSHY_UUID)).look(within(PATIENCE)).await.unwrap_err();
-    assert!(pinned.to_string().contains("its certificate has another fingerprint"), "{pinned}");
+    assert!(pinned.to_string().contains("its certificate has a different fingerprint"), "{pinned}");
 }

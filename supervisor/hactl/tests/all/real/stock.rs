@@ -285,7 +285,7 @@ async fn a_console_is_read_where_it_is_listened_to() {
     assert!(code == 0, "{said}");
     let (code, said, how) = run(&daemon, &["node", "console", "n1", "--once"]);
     assert_eq!((code, said.as_str()), (0, "Kernel panic - not syncing\r\n"), "{how}");
-    assert_eq!(how, "[n1: listened to since 1970-01-01T00:00:00Z]\n");
+    assert_eq!(how, "[n1: connected since 1970-01-01T00:00:00Z]\n");
     let (_, said, _) = run(&daemon, &["node", "show", "n1"]);
     assert!(said.contains("console captured"), "{said}");
 }
