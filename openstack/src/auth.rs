@@ -185,10 +185,11 @@ impl Token {
     /// What is wrong with it.
     pub(crate) fn read(secret: Zeroizing<String>, body: &[u8], asked: Instant) -> Result<Token, String> {
         let Answer { token } = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-        let time =
-            |text: &str| text.parse::<Timestamp>().map_err(|error| format!("its time {text:?}: {error}"));
+        let time = |text: &str| {
+            text.parse::<Timestamp>().map_err(|error| format!("invalid timestamp {text:?}: {error}"))
+        };
         let life = Duration::try_from(time(&token.expires_at)?.duration_since(time(&token.issued_at)?))
-            .map_err(|_| "its token has ended before it began".to_owned())?
+            .map_err(|_| "the token's expiry is before its issue time; check Keystone's clock".to_owned())?
             .min(LIFE_MAX);
         Ok(Token {
             secret,

@@ -328,7 +328,7 @@ impl<'a> Baremetal<'a> {
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<VolumeTarget, CallError> {
-        let doing = format!("give volume {} to node {}", wish.volume_id, wish.node_uuid);
+        let doing = format!("add volume target {} to node {}", wish.volume_id, wish.node_uuid);
         let ask = ask(Method::POST, &["volume", "targets"], doing);
         let body = json!({
             "node_uuid": wish.node_uuid, "volume_type": wish.volume_type, "boot_index": wish.boot_index,
@@ -379,7 +379,7 @@ impl<'a> Baremetal<'a> {
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<VolumeConnector, CallError> {
-        let doing = format!("note initiator {iqn} of node {node}");
+        let doing = format!("register initiator {iqn} for node {node}");
         let ask = ask(Method::POST, &["volume", "connectors"], doing);
         let body = json!({ "node_uuid": node, "type": "iqn", "connector_id": iqn });
         self.0.change_for(ask.body(body), permit, deadline).await
@@ -510,7 +510,7 @@ impl<'a> Baremetal<'a> {
             let mut page: BTreeMap<String, Value> = self.0.read(ask, deadline).await?;
             let has_more = page.get("next").is_some_and(Value::is_string);
             let Some(Value::Array(items)) = page.remove(key) else {
-                return Err(unclear(format!("there are no {key} in the answer")));
+                return Err(unclear(format!("the response has no {key}")));
             };
             let before = found.len();
             // Where the list has changed between two pages, an entry may come twice.
@@ -522,7 +522,7 @@ impl<'a> Baremetal<'a> {
                 return Ok(found);
             }
             if found.len() == before {
-                return Err(unclear("the list goes on and brings nothing new".to_owned()));
+                return Err(unclear("the next page of the list has no new entries".to_owned()));
             }
             if found.len() > LISTED_MAX {
                 return Err(unclear(format!("the list has more than {LISTED_MAX} entries")));

@@ -145,18 +145,24 @@ impl Catalog {
             let has: Vec<&str> = has.into_iter().collect();
             let place = region.map(|region| format!(" in region {region}")).unwrap_or_default();
             let types = service.types().join(", ");
-            return Err(format!("the catalog has no {wanted} {types}{place}; it has: {}", has.join(", ")));
+            return Err(format!(
+                "the catalog has no {wanted} endpoint for {types}{place}; it has: {}",
+                has.join(", ")
+            ));
         };
         let regions: BTreeSet<&str> = fitting.iter().filter_map(|it| it.region_id.as_deref()).collect();
         if regions.len() > 1 {
             let regions: Vec<&str> = regions.into_iter().collect();
-            return Err(format!("{kind} is in several regions, name one: {}", regions.join(", ")));
+            return Err(format!(
+                "{kind} is in several regions; set `region` to one of: {}",
+                regions.join(", ")
+            ));
         }
         let url = fitting.first().map_or("", |endpoint| endpoint.url.as_str());
         match Url::parse(url) {
             Ok(url) if url.has_host() && !url.cannot_be_a_base() => Ok(url),
-            Ok(_) => Err(format!("the catalog's address of {kind} is {url:?}")),
-            Err(error) => Err(format!("the catalog's address of {kind} is {url:?}: {error}")),
+            Ok(_) => Err(format!("the catalog has an invalid URL for {kind}: {url:?}")),
+            Err(error) => Err(format!("the catalog has an invalid URL for {kind}: {url:?}: {error}")),
         }
     }
 }
@@ -191,11 +197,11 @@ mod tests {
         );
         assert_eq!(
             find(Service::Baremetal, None, CloudInterface::Public).unwrap_err(),
-            "baremetal is in several regions, name one: one, two"
+            "baremetal is in several regions; set `region` to one of: one, two"
         );
         assert_eq!(
             find(Service::BlockStorage, Some("two"), CloudInterface::Public).unwrap_err(),
-            "the catalog has no public block-storage, volumev3, block-store, volume in region two; it has: baremetal, network, volumev3"
+            "the catalog has no public endpoint for block-storage, volumev3, block-store, volume in region two; it has: baremetal, network, volumev3"
         );
         assert!(find(Service::Network, None, CloudInterface::Public).unwrap_err().contains("\"nonsense\""));
     }

@@ -123,7 +123,7 @@ async fn answer(doing: &str, request: RequestBuilder, deadline: Instant) -> Resu
     match body {
         Some(body) if status.is_success() => Ok(Answer { headers, body }),
         None if status.is_success() => {
-            let why = format!("the answer has more than {ANSWER_MAX} bytes");
+            let why = format!("the response has more than {ANSWER_MAX} bytes");
             Err(Failed {
                 error: CallError::Unclear { doing: doing(), why },
                 status: Some(status),
@@ -208,7 +208,7 @@ pub(crate) fn before_the_call(failed: Failed) -> Failed {
 
 pub(crate) fn parse<T: DeserializeOwned>(doing: String, body: &[u8]) -> Result<T, CallError> {
     serde_json::from_slice(body)
-        .map_err(|error| CallError::Unclear { doing, why: format!("cannot understand the answer: {error}") })
+        .map_err(|error| CallError::Unclear { doing, why: format!("invalid response: {error}") })
 }
 
 /// A header that no log shows. A token with a control character in it is none, and is sent as nothing.
@@ -225,9 +225,9 @@ pub(crate) fn secret(token: &Zeroizing<String>) -> HeaderValue {
 pub(crate) fn may_speak_to(url: &Url, has_authority: bool) -> Result<(), String> {
     match (url.scheme(), has_authority) {
         ("https", true) | ("http", false) => Ok(()),
-        ("http", true) => Err(format!("with a `ca`, {url} is not spoken to: it is plain HTTP")),
+        ("http", true) => Err(format!("{url} is plain HTTP, but `ca` is set; use an https endpoint")),
         ("https", false) => Err(format!("{url} needs a `ca`")),
-        _ => Err(format!("{url} is no address of a service")),
+        _ => Err(format!("{url} is not an http or https URL")),
     }
 }
 
@@ -238,7 +238,7 @@ pub(crate) fn client(ca: Option<&str>) -> Result<reqwest::Client, Cause> {
         roots.add(root?)?;
     }
     if ca.is_some() && roots.is_empty() {
-        return Err("`ca` holds no certificate in PEM form".into());
+        return Err("`ca` contains no certificate in PEM format".into());
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = rustls::ClientConfig::builder_with_provider(provider)

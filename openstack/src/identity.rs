@@ -61,7 +61,7 @@ impl Cloud {
         shown: &Zeroizing<String>,
         deadline: Instant,
     ) -> Result<Option<Subject>, CallError> {
-        let doing = "ask whom a token stands for";
+        let doing = "validate a token";
         let body = match self.look_up(doing, shown, deadline).await {
             Ok(body) => body,
             Err(error) if error.is_absent() => return Ok(None),
@@ -70,7 +70,7 @@ impl Cloud {
         let Answer { token: Body { user, project, roles, expires_at } } = parse(doing.to_owned(), &body)?;
         let expires = expires_at.parse().map_err(|error| CallError::Unclear {
             doing: doing.to_owned(),
-            why: format!("its time {expires_at:?}: {error}"),
+            why: format!("invalid expiry time {expires_at:?}: {error}"),
         })?;
         Ok(Some(Subject {
             user: user.id,

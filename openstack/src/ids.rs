@@ -8,7 +8,7 @@ use std::fmt;
 use std::str::FromStr;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{text:?} is no {kind}")]
+#[error("{text:?} is not a valid {kind}")]
 pub struct BadId {
     text: String,
     kind: &'static str,
@@ -61,55 +61,55 @@ macro_rules! id {
 
 id!(
     /// An Ironic node.
-    NodeUuid, "UUID of a node", is_uuid
+    NodeUuid, "node UUID", is_uuid
 );
 id!(
     /// A physical NIC of an Ironic node.
-    PortUuid, "UUID of a bare-metal port", is_uuid
+    PortUuid, "bare-metal port UUID", is_uuid
 );
 id!(
     /// A volume target of an Ironic node: a volume that it is to have.
-    TargetUuid, "UUID of a volume target", is_uuid
+    TargetUuid, "volume target UUID", is_uuid
 );
 id!(
     /// A volume connector of an Ironic node: the name by which storage knows it.
-    ConnectorUuid, "UUID of a volume connector", is_uuid
+    ConnectorUuid, "volume connector UUID", is_uuid
 );
 id!(
     /// A Neutron port. Ironic calls one that is attached to a node a VIF.
-    PortId, "id of a port", is_uuid
+    PortId, "port id", is_uuid
 );
 id!(
     /// A Neutron network.
-    NetworkId, "id of a network", is_uuid
+    NetworkId, "network id", is_uuid
 );
 id!(
     /// A subnet of a Neutron network.
-    SubnetId, "id of a subnet", is_uuid
+    SubnetId, "subnet id", is_uuid
 );
 id!(
     /// A Cinder volume.
-    VolumeId, "id of a volume", is_uuid
+    VolumeId, "volume id", is_uuid
 );
 id!(
     /// A Cinder attachment: one node's right to one volume.
-    AttachmentId, "id of an attachment", is_uuid
+    AttachmentId, "attachment id", is_uuid
 );
 id!(
     /// A snapshot of a Cinder volume.
-    SnapshotId, "id of a snapshot", is_uuid
+    SnapshotId, "snapshot id", is_uuid
 );
 id!(
     /// The name of an Ironic allocation, or its UUID where one is read. Ironic keeps names unique, so it is also a token (R8).
-    AllocationName, "name of an allocation (1 to 255 of a-z, A-Z, 0-9, '-', '_', '.'; first a letter or digit)", is_name
+    AllocationName, "allocation name (1 to 255 of a-z, A-Z, 0-9, '-', '_', '.', starting with a letter or digit)", is_name
 );
 id!(
     /// An Ironic allocation: a claim of a node.
-    AllocationUuid, "UUID of an allocation", is_uuid
+    AllocationUuid, "allocation UUID", is_uuid
 );
 id!(
     /// A Keystone project: whoever owns or leases something.
-    ProjectId, "id of a project", is_project
+    ProjectId, "project id", is_project
 );
 
 /// 8-4-4-4-12 hexadecimal digits, as all these services write it.
@@ -148,7 +148,7 @@ mod tests {
             "1be26c0b003f2-4d2e-ae87-c02d7f33c123",
         ] {
             let error = bad.parse::<NodeUuid>().unwrap_err();
-            assert_eq!(error.to_string(), format!("{bad:?} is no UUID of a node"));
+            assert_eq!(error.to_string(), format!("{bad:?} is not a valid node UUID"));
         }
         assert!("failover-7.n4_b".parse::<AllocationName>().is_ok());
         for bad in ["", "..", ".a", "a/b", "a b", &"a".repeat(256)] {

@@ -215,7 +215,8 @@ impl<'a> Network<'a> {
         match ports.iter().find(|port| port.host_id.as_deref() != Some(node.as_str())) {
             None => Ok(ports),
             Some(other) => {
-                let why = format!("port {} is in the answer, bound to {:?}", other.id, other.host_id);
+                let why =
+                    format!("the response includes port {}, which is bound to {:?}", other.id, other.host_id);
                 Err(CallError::Unclear { doing, why })
             }
         }
@@ -269,7 +270,7 @@ impl<'a> Network<'a> {
         deadline: Instant,
     ) -> Result<Port, CallError> {
         let ask =
-            Ask::new(Service::Network, Method::PUT, &["ports", port.as_str()], format!("change port {port}"));
+            Ask::new(Service::Network, Method::PUT, &["ports", port.as_str()], format!("update port {port}"));
         let ask = ask.body(json!({ "port": change })).if_match(format!("revision_number={}", revision.0));
         self.0.change_for(ask, permit, deadline).await.map(|it: One| it.port)
     }

@@ -53,8 +53,8 @@ impl Settings {
     pub fn new(cloud: &CloudAccess, secret: &[u8]) -> Result<Settings, CallError> {
         let CloudAccess { keystone, ca, region, interface, user } = cloud.clone();
         let secret = std::str::from_utf8(secret).map_err(|_| CallError::Unusable {
-            doing: format!("use the cloud at {keystone}"),
-            why: "its secret is no text".to_owned(),
+            doing: format!("cannot use the cloud at {keystone}"),
+            why: "its secret must be valid UTF-8".to_owned(),
         })?;
         let secret = Zeroizing::new(secret.to_owned());
         let credentials = match user {
@@ -157,7 +157,7 @@ impl Cloud {
     /// [`CallError::Unusable`] naming the setting.
     pub fn new(settings: Settings) -> Result<Cloud, CallError> {
         let unusable = |why: String| CallError::Unusable {
-            doing: format!("use the cloud at {}", settings.keystone),
+            doing: format!("cannot use the cloud at {}", settings.keystone),
             why,
         };
         let mut tokens_url =
@@ -168,7 +168,7 @@ impl Cloud {
             || !tokens_url.username().is_empty()
             || tokens_url.query().is_some()
         {
-            return Err(unusable("keystone: write https://host:port/v3".to_owned()));
+            return Err(unusable("keystone: use https://host:port/v3".to_owned()));
         }
         may_speak_to(&tokens_url, settings.ca.is_some()).map_err(unusable)?;
         let has_version = tokens_url.path_segments().is_some_and(|mut parts| parts.any(|part| part == "v3"));
@@ -268,17 +268,21 @@ impl Cloud {
         }
         let base = self.base(service, token)?;
         let url = service.version_document(&base);
-        let doing = format!("ask which versions the {service} speaks ({url})");
+        let doing = format!("query the API versions of the {service} ({url})");
         let asked = patiently(deadline, || {
             let request = self.0.http.get(url.clone()).header("x-auth-token", secret(&token.secret));
             exchange(&doing, request, deadline.min(Instant::now() + READ_MAX))
         });
         let body = asked.await.map_err(before_the_call)?.body;
         let Some(theirs) = version::spoken(&body) else {
-            return Err(CallError::Unusable { doing, why: "it does not say".to_owned() }.into());
+            return Err(CallError::Unusable {
+                doing,
+                why: "the response lists no versions; check the endpoint in the catalog".to_owned(),
+            }
+            .into());
         };
         let Some(newest) = ours.newest_common(theirs) else {
-            let why = format!("it speaks {theirs}, we need one of {ours}");
+            let why = format!("it supports {theirs}, but one of {ours} is required");
             return Err(CallError::Unusable { doing, why }.into());
         };
         self.known().versions.insert(service, newest);
@@ -447,7 +451,7 @@ impl Cloud {
         }
         let waiting = timeout_at(deadline, self.0.entering.lock()).await;
         let Ok(_entering) = waiting else {
-            let source = "another call is still waiting for a token".into();
+            let source = "another request is still waiting for a token".into();
             return Err(CallError::Unreachable { doing: self.entering(), source });
         };
         match self.held() {
@@ -486,13 +490,12 @@ impl Cloud {
         let answer = exchange(&doing, request, deadline.min(asked + READ_MAX)).await?;
         let unclear = |why: &str| CallError::Unclear { doing: doing.clone(), why: why.to_owned() };
         let secret = answer.headers.get("x-subject-token").and_then(|value| value.to_str().ok());
-        let secret =
-            Zeroizing::new(secret.ok_or_else(|| unclear("there is no token in the answer"))?.to_owned());
+        let secret = Zeroizing::new(secret.ok_or_else(|| unclear("the response has no token"))?.to_owned());
         Ok(Token::read(secret, &answer.body, asked).map_err(|why| unclear(&why))?)
     }
 
     fn entering(&self) -> String {
-        format!("enter the cloud ({})", self.0.tokens_url)
+        format!("log in to Keystone ({})", self.0.tokens_url)
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {

@@ -347,7 +347,7 @@ impl<'a> Volumes<'a> {
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), CallError> {
-        let doing = format!("end the connection of {} to volume {volume}", peer.host);
+        let doing = format!("terminate the connection of {} to volume {volume}", peer.host);
         let body = json!({ "os-terminate_connection": { "connector": peer } });
         let ask =
             ask(Method::POST, &["volumes", volume.as_str(), "action"], doing).body(body).with_service_token();
@@ -383,7 +383,7 @@ impl<'a> Volumes<'a> {
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<Snapshot, CallError> {
-        let ask = ask(Method::POST, &["snapshots"], format!("make snapshot {name} of volume {volume}"));
+        let ask = ask(Method::POST, &["snapshots"], format!("create snapshot {name} of volume {volume}"));
         let spoken = self.0.version(Service::BlockStorage, deadline).await?;
         let wish = match in_use && spoken.is_some_and(|spoken| spoken < IN_USE_BY_ITSELF) {
             true => json!({ "volume_id": volume, "name": name, "force": true }),

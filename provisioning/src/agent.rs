@@ -15,7 +15,7 @@ use vocabulary::{AgentSwitch, Check, Finding, LogIndex, Permit, Power};
 /// For how long a reading of "on" vouches for a later "off": longer than the retries of a fence, shorter than replacing a switch.
 const SEEN_ON_MAX: Duration = Duration::from_secs(600);
 const NOT_SEEN_ON: &str =
-    "the port was not seen enabled lately, and a wrong port may read the same; check its name";
+    "the port was not seen enabled recently, and a wrong port may also read as disabled; check its name";
 
 #[derive(Clone, Debug)]
 pub struct Ports {
@@ -76,7 +76,7 @@ impl Ports {
         }
         let Wish::PortOpen { port, vlan, tagged, .. } = wish else {
             return Err(ProviderError::Configuration(format!(
-                "a fence agent cannot {wish}; name another provider"
+                "a fence agent cannot {wish}; use another provider"
             )));
         };
         match self.switch.cannot_carry(*vlan, tagged) {
@@ -107,7 +107,7 @@ impl Provider for Ports {
 
     async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
         let Check::Port(port) = check else {
-            return Ok(Finding::Absent("a switch has only ports; name another provider".to_owned()));
+            return Ok(Finding::Absent("a switch has only ports; use another provider".to_owned()));
         };
         self.check_port(&port.port, deadline).await.map_err(|error| failed(check, error))
     }

@@ -43,7 +43,7 @@ impl Boot {
     pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
         match wish {
             Wish::Boots { node, holder: _, instance: wanted, image, epoch: current } => {
-                let doing = format!("look whether to {wish}");
+                let doing = format!("check progress of \"{wish}\"");
                 let role: BootRole = self.ask(&doing, &format!("/boot/node/{node}"), deadline).await?;
                 let holds = matches!(&role, BootRole::Boots(Booting { instance, epoch, name, .. })
                     if (instance, epoch, name) == (wanted, current, image));
@@ -68,11 +68,11 @@ impl Boot {
                 Ok(Finding::Absent(format!("it has no image {}", boot.image)))
             }
             Check::Boot(_) => {
-                let Serves {} = self.ask(&format!("look for {check}"), "/boot", deadline).await?;
+                let Serves {} = self.ask(&format!("check {check}"), "/boot", deadline).await?;
                 Ok(Finding::Fine)
             }
             Check::Port(_) | Check::Volume(_) | Check::Snapshot(_) | Check::Backup(_) | Check::Free(_) => {
-                Ok(Finding::CannotTell(format!("a boot service knows nothing of {check}")))
+                Ok(Finding::CannotTell(format!("a boot service cannot check {check}")))
             }
         }
     }
@@ -80,7 +80,8 @@ impl Boot {
     /// There is nothing to send: the placement that was committed before is the change.
     #[expect(clippy::unused_self, reason = "a provider's method")]
     pub(crate) fn act(&self, wish: &Wish) -> Result<(), ProviderError> {
-        let why = "the committed state says otherwise, and the boot service takes no orders".to_owned();
+        let why =
+            "the boot service follows the cluster state, which gives the node a different role".to_owned();
         Err(ProviderError::Refused { doing: wish.to_string(), why: Refusal::DeviceRefused(why) })
     }
 

@@ -165,11 +165,12 @@ impl Exec {
         secret: &[u8],
         programs: &Path,
     ) -> Result<Self, ProviderError> {
-        let secret = std::str::from_utf8(secret)
-            .map_err(|_| ProviderError::Configuration(format!("{program}: its secret is not a text")))?;
+        let secret = std::str::from_utf8(secret).map_err(|_| {
+            ProviderError::Configuration(format!("{program}: its secret must be valid UTF-8"))
+        })?;
         // It runs in `/`, where a relative path would lead elsewhere.
         let program = std::path::absolute(programs.join(program.as_str()))
-            .map_err(|error| ProviderError::Configuration(format!("find {program}: {error}")))?;
+            .map_err(|error| ProviderError::Configuration(format!("cannot find {program}: {error}")))?;
         Ok(Exec {
             program,
             settings: Arc::new(settings.clone()),
@@ -178,7 +179,7 @@ impl Exec {
     }
 
     pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
-        let doing = format!("look whether to {wish}");
+        let doing = format!("check progress of \"{wish}\"");
         let question = Question::Look { wish: wanted(wish)? };
         let Looked { holds, reading, unprovable, newest } =
             self.ask(&doing, question, &Always, deadline).await?;
@@ -196,7 +197,7 @@ impl Exec {
         described: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
-        let doing = format!("look for {check}");
+        let doing = format!("check {check}");
         Ok(match self.ask(&doing, Question::Check { object: check }, &Always, deadline).await? {
             Checked::Fine { holders } => described.stranger(&holders).unwrap_or(Finding::Fine),
             Checked::Unprovable { text } => Finding::Unprovable(self.hide(&text)),
@@ -246,24 +247,24 @@ impl Exec {
         };
         let request =
             Request { version: VERSION, question, settings: &self.settings, secret: self.secret.as_str() };
-        let mut request = serde_json::to_vec(&request)
-            .map(Zeroizing::new)
-            .map_err(|error| ProviderError::Configuration(format!("{doing}: write the request: {error}")))?;
+        let mut request = serde_json::to_vec(&request).map(Zeroizing::new).map_err(|error| {
+            ProviderError::Configuration(format!("{doing}: cannot encode the request: {error}"))
+        })?;
         request.push(b'\n');
         let program = self.program.display();
         let mut run = Run::start(&self.program, [])
-            .map_err(|error| refused(Refusal::NotConfigured(format!("start {program}: {error}"))))?;
+            .map_err(|error| refused(Refusal::NotConfigured(format!("cannot start {program}: {error}"))))?;
         permit.check().map_err(refused)?;
         let ended = timeout_at(deadline, run.talk(&request)).await;
         let Ended { answer, complaint, success } = match ended {
             Ok(Ok(ended)) => ended,
-            Ok(Err(error)) => return Err(garbled(format!("talk with {program}: {error}"))),
+            Ok(Err(error)) => return Err(garbled(format!("cannot communicate with {program}: {error}"))),
             Err(_) => return Err(ProviderError::NoAnswer { doing: doing.to_owned(), source: None }),
         };
         if !success {
             return Err(garbled(format!("{program} failed: {complaint}")));
         }
-        let unreadable = |error| garbled(format!("{program} answers: {error}"));
+        let unreadable = |error| garbled(format!("cannot parse the output of {program}: {error}"));
         if serde_json::from_slice::<serde_json::Value>(&answer).map_err(unreadable)?.get("refused").is_some()
         {
             let Refused { refused: no } = serde_json::from_slice(&answer).map_err(unreadable)?;

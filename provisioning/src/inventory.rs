@@ -46,7 +46,7 @@ pub enum SpareRule {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no rule for spares: write none, available, resource-class=CLASS or trait=TRAIT")]
+#[error("invalid rule for spares {0:?}: use none, available, resource-class=CLASS or trait=TRAIT")]
 pub struct BadRule(String);
 
 impl FromStr for SpareRule {
@@ -126,7 +126,7 @@ pub fn survey(provider: &Provider, spares: &SpareRule, census: &Census) -> Surve
 fn unread_notes(everything: &Everything) -> impl Iterator<Item = Remark> {
     everything.unread.iter().map(|it| {
         let uuid = it.uuid.as_deref().unwrap_or("without a uuid");
-        Remark { about: format!("{} {uuid}", it.kind), text: format!("cannot be understood: {}", it.why) }
+        Remark { about: format!("{} {uuid}", it.kind), text: format!("cannot be parsed: {}", it.why) }
     })
 }
 
@@ -138,8 +138,11 @@ fn trunks(census: &Census, notes: &mut Notes) -> BTreeMap<String, String> {
             .iter()
             .map(|port| port.segmentation_id.map_or("?".to_owned(), |tag| tag.to_string()));
         let tags: Vec<String> = tags.collect();
-        let text =
-            format!("VIF {} is the parent of a trunk: VLAN {} move along", trunk.port_id, tags.join(", "));
+        let text = format!(
+            "VIF {} is the parent of a trunk: a failover also moves VLAN {}",
+            trunk.port_id,
+            tags.join(", ")
+        );
         (trunk.port_id.as_str().to_ascii_lowercase(), text)
     };
     match &census.trunks {
@@ -147,7 +150,7 @@ fn trunks(census: &Census, notes: &mut Notes) -> BTreeMap<String, String> {
         Err(why) => {
             notes.say(
                 "trunks",
-                format!("not read, so it is not told which VIFs carry several networks: {why}"),
+                format!("cannot be listed, so VIFs that carry several networks are not identified: {why}"),
             );
             BTreeMap::new()
         }
@@ -300,7 +303,7 @@ impl Scribe<'_> {
         let provider = self.provider.name.clone();
         let about = format!("node/{}", self.name);
         if self.parts.initiators.len() > 1 {
-            notes.say(&about, "has several initiators (connectors `iqn`); the first is taken".to_owned());
+            notes.say(&about, "has several initiators (`iqn` connectors); using the first".to_owned());
         }
         let port = |place: Place<'_>| SwitchPort {
             provider: provider.clone(),
@@ -346,14 +349,16 @@ impl Scribe<'_> {
         }
         match spares.takes(node) {
             true => Load::Spare,
-            false => Load::Free(format!("it is available, and no spare by the rule `{spares}`")),
+            false => {
+                Load::Free(format!("it is available, but the rule `{spares}` does not select it as a spare"))
+            }
         }
     }
 
     /// What runs on a node, if all of it can be described.
     fn active(&self, names: &mut Names, notes: &mut Notes) -> Load {
         if let Some(part) = self.parts.unread.first() {
-            return Load::Unclear(format!("its {part} cannot be understood"));
+            return Load::Unclear(format!("its {part} cannot be parsed"));
         }
         let claims = self.parts.claims();
         let owner = |claim: &String| self.owners.get(claim).and_then(Option::as_deref);
@@ -362,10 +367,12 @@ impl Scribe<'_> {
             return Load::Unclear(why.to_owned());
         }
         if claims.iter().all(|claim| owner(claim).is_some_and(|owner| owner != self.uuid)) {
-            return Load::Free("it is active, and another node has what it had: undeploy it".to_owned());
+            return Load::Free(
+                "it is active, but its VIFs and volumes belong to another node; undeploy it".to_owned(),
+            );
         }
         if let Some(claim) = claims.iter().find(|claim| owner(claim) != Some(self.uuid)) {
-            return Load::Unclear(format!("another node has {claim}, too"));
+            return Load::Unclear(format!("another node also has {claim}"));
         }
         let (volumes, networks) = match (self.volumes(), self.networks()) {
             (Ok(volumes), Ok(networks)) => (volumes, networks),
@@ -378,7 +385,7 @@ impl Scribe<'_> {
             ));
         };
         let Some(name) = names.free::<InstanceId>(self.instance_name(), self.uuid) else {
-            return Load::Unclear("no name for what runs on it is free".to_owned());
+            return Load::Unclear("every possible name for its instance is already in use".to_owned());
         };
         let tenant = self.tenant(&format!("instance/{name}"), notes);
         Load::Runs(Box::new(Instance {
@@ -398,13 +405,13 @@ impl Scribe<'_> {
     fn volumes(&self) -> Result<Vec<Volume>, String> {
         if let Some(other) = self.parts.targets.iter().find(|target| target.volume_type != "iscsi") {
             return Err(format!(
-                "its volume {} is {}; only iscsi is moved",
+                "its volume {} is {}; only iscsi volumes can be moved",
                 other.volume_id, other.volume_type
             ));
         }
         if let Some(first) = self.parts.targets.first().filter(|target| target.boot_index != 0) {
             return Err(format!(
-                "its first volume has boot_index {}; a failover would start the spare from it",
+                "its first volume has boot_index {}, but a failover would boot the spare from it",
                 first.boot_index
             ));
         }
@@ -451,7 +458,7 @@ impl Scribe<'_> {
         let project = self.node.lessee.as_ref().or(self.node.owner.as_ref())?;
         let tenant = project.as_str().parse();
         if tenant.is_err() {
-            notes.say(about, "its project's id is no name of a tenant here; it has none".to_owned());
+            notes.say(about, "its project id is not a valid tenant name, so it gets no tenant".to_owned());
         }
         tenant.ok()
     }

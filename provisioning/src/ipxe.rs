@@ -23,7 +23,7 @@ pub fn start(members: &[HttpUrl]) -> String {
     };
     let mut lines = vec!["#!ipxe".to_owned(), ":ask".to_owned()];
     lines.extend(members.iter().map(ask));
-    lines.push("echo No member of the cluster has an answer, asking again".to_owned());
+    lines.push("echo No answer from any cluster member, retrying".to_owned());
     lines.push(format!("sleep {PAUSE}"));
     lines.extend([":answered", "isset ${ha-local} && exit ||", "goto ask"].map(str::to_owned));
     finished(&lines)
@@ -73,7 +73,7 @@ mod tests {
 :ask
 chain --autofree --timeout 2000 http://10.0.0.1:7480/boot/mac/${netX/mac}/ipxe && goto answered ||
 chain --autofree --timeout 2000 http://[fd00::2]:7480/boot/mac/${netX/mac}/ipxe && goto answered ||
-echo No member of the cluster has an answer, asking again
+echo No answer from any cluster member, retrying
 sleep 2
 :answered
 isset ${ha-local} && exit ||

@@ -36,7 +36,7 @@ impl Iscsi {
         let roots = match (base.scheme(), ca) {
             ("https", Some(ca)) => roots(ca).map_err(|error| unusable(vocabulary::causes(error.as_ref())))?,
             ("http", None) if is_loopback => RootCertStore::empty(),
-            _ => return Err(unusable("it has to be https://host:port with its `ca`".to_owned())),
+            _ => return Err(unusable("use https://host:port and set `ca`".to_owned())),
         };
         let http = rack::client(roots, CONNECT_MAX, rack::REQUEST_MAX)
             .map_err(|error| unusable(vocabulary::causes(error.as_ref())))?;
@@ -67,7 +67,7 @@ impl Iscsi {
                 self.0.check(check, described, deadline).await
             }
             Check::Port(_) | Check::Boot(_) | Check::Free(_) => {
-                Ok(Finding::CannotTell(format!("a storage host knows nothing of {check}")))
+                Ok(Finding::CannotTell(format!("a storage host cannot check {check}")))
             }
         }
     }
@@ -102,7 +102,7 @@ fn roots(ca: &str) -> Result<RootCertStore, crate::Cause> {
         roots.add(root?)?;
     }
     match roots.is_empty() {
-        true => Err("`ca` holds no certificate in PEM form".into()),
+        true => Err("`ca` contains no certificate in PEM format".into()),
         false => Ok(roots),
     }
 }

@@ -201,12 +201,12 @@ pub enum ProviderError {
         source: Option<Cause>,
     },
     /// There was an answer, but it says neither yes nor no.
-    #[error("{doing}: cannot understand the answer: {why}")]
+    #[error("{doing}: unexpected response: {why}")]
     Garbled { doing: String, why: String },
     /// It did not happen.
     #[error("{doing}: {why}")]
     Refused { doing: String, why: Refusal },
-    #[error("configure provider: {0}")]
+    #[error("provider configuration: {0}")]
     Configuration(String),
 }
 
@@ -345,7 +345,7 @@ impl Provider for Backend {
 
 /// For providers that are no clouds.
 fn no_census() -> ProviderError {
-    ProviderError::Configuration("it keeps no inventory of nodes: only a cloud does".to_owned())
+    ProviderError::Configuration("it has no inventory of nodes; use an `openstack` provider".to_owned())
 }
 
 /// For what no other provider can.

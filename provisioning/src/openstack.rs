@@ -161,7 +161,10 @@ impl Openstack {
             }),
             Check::Boot(boot) => Ok(match self.deployments.contains_key(&boot.image) {
                 true => Finding::Fine,
-                false => Finding::Absent(format!("no deployment is called {}", boot.image)),
+                false => Finding::Absent(format!(
+                    "no deployment is called {}; add it to [provider.deployments]",
+                    boot.image
+                )),
             }),
         }
     }
@@ -224,7 +227,7 @@ impl Openstack {
             let Some(Snapshot { id, volume_id, .. }) = known.get(&old) else { continue };
             if let Err(error) = self.cloud.volumes().delete_snapshot(id, permit, deadline).await {
                 let error = vocabulary::causes(&error);
-                tracing::warn!(volume = %volume_id, snapshot = %old, error, "delete an old snapshot");
+                tracing::warn!(volume = %volume_id, snapshot = %old, error, "cannot delete an old snapshot");
             }
         }
     }
@@ -246,8 +249,9 @@ impl Openstack {
                 Some(Snapshot { status: SnapshotState::Available, .. }) => return Ok(Some(known)),
                 Some(Snapshot { status: SnapshotState::Error, id, .. }) => {
                     self.cloud.volumes().delete_snapshot(id, permit, deadline).await?;
-                    let why =
-                        Refusal::DeviceRefused("Cinder could not make it: its status was error".to_owned());
+                    let why = Refusal::DeviceRefused(
+                        "Cinder could not create the snapshot (status error); check Cinder's log".to_owned(),
+                    );
                     return Err(ProviderError::Refused { doing: wish.to_string(), why });
                 }
                 Some(_) | None => {}
@@ -275,7 +279,7 @@ impl Openstack {
     ) -> Result<(), ProviderError> {
         let Some(deployment) = self.deployments.get(order.image) else {
             return Err(ProviderError::Configuration(format!(
-                "{wish}: no deployment is called {}",
+                "{wish}: no deployment is called {}; add it to [provider.deployments]",
                 order.image
             )));
         };
@@ -347,7 +351,7 @@ fn reason(node: &Node) -> &str {
 }
 
 fn told(node: &Node) -> String {
-    let runs = marked(node).map(|mark| format!(", told to run {mark}")).unwrap_or_default();
+    let runs = marked(node).map(|mark| format!(", assigned to {mark}")).unwrap_or_default();
     let maintenance = if node.maintenance { ", in maintenance" } else { "" };
     let error = node.last_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
     format!("{:?}{runs}{maintenance}{error}", node.provision_state)
@@ -388,11 +392,11 @@ fn unsent(wish: &Wish) -> impl FnOnce(ProviderError) -> ProviderError {
 }
 
 fn unknown() -> ProviderError {
-    ProviderError::Configuration("the node has no fencing device `ironic` of this cloud".to_owned())
+    ProviderError::Configuration("the node has no `ironic` fencing device for this cloud; add one".to_owned())
 }
 
 fn unable(wish: &Wish) -> ProviderError {
-    ProviderError::Configuration(format!("a cloud cannot {wish}; it gives nodes a `vif`"))
+    ProviderError::Configuration(format!("a cloud cannot {wish}; describe the network with a `vif`"))
 }
 
 impl From<CallError> for ProviderError {

@@ -102,9 +102,10 @@ impl Ovsdb {
         let unusable = |why: String| ProviderError::Configuration(format!("ovsdb at {url}: {why}"));
         let (scheme, address) = url
             .split_once("://")
-            .ok_or_else(|| unusable("the address has to be tcp://host:port or ssl://host:port".to_owned()))?;
+            .ok_or_else(|| unusable("the address must be tcp://host:port or ssl://host:port".to_owned()))?;
         let host = address.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
-        let host = host.ok_or_else(|| unusable("it names no port; OVSDB's is 6640".to_owned()))?;
+        let host =
+            host.ok_or_else(|| unusable("the address has no port; the usual one is 6640".to_owned()))?;
         let tls = match scheme {
             "tcp" => None,
             "ssl" => {
@@ -120,7 +121,7 @@ impl Ovsdb {
     }
 
     pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
-        let doing = format!("look whether to {wish}");
+        let doing = format!("check progress of \"{wish}\"");
         let (name, wanted) = self.wanted(wish)?;
         let mut wire = self.connect(&doing, deadline).await?;
         let (port, is_applied) = Port::read(&mut wire, &doing, name).await?;
@@ -147,11 +148,13 @@ impl Ovsdb {
 
     /// A port without a link may only have a node that is off, so that is no fault.
     pub(crate) async fn check(&self, check: &Check, deadline: Instant) -> Result<Finding, ProviderError> {
-        let doing = format!("look for {check}");
+        let doing = format!("check {check}");
         let port = match check {
             Check::Port(port) => &port.port,
             Check::Volume(_) | Check::Boot(_) | Check::Snapshot(_) | Check::Backup(_) | Check::Free(_) => {
-                return Err(ProviderError::Configuration(format!("{doing}: a switch has ports only")));
+                return Err(ProviderError::Configuration(format!(
+                    "{doing}: a switch has only ports; use another provider"
+                )));
             }
         };
         let mut wire = self.connect(&doing, deadline).await?;
@@ -204,7 +207,7 @@ impl Ovsdb {
             Ok(None) => {
                 return Err(ProviderError::Garbled {
                     doing,
-                    why: "it does not say what it changed".to_owned(),
+                    why: "the count of updated rows is missing".to_owned(),
                 });
             }
             Err(lost @ ProviderError::NoAnswer { .. }) => {
@@ -249,8 +252,8 @@ impl Ovsdb {
             why = match within(limit, open).await {
                 Ok(channel) => return Ok(channel),
                 Err(error) => format!(
-                    "no OpenFlow to bridge {name} at {address}: {error}; check ovs-vswitchd, the firewall and the \
-                     bridge's `protocols`"
+                    "no OpenFlow connection to bridge {name} at {address}: {error}; check \
+                     ovs-vswitchd, the firewall and the bridge's `protocols`"
                 ),
             };
         }
@@ -267,7 +270,7 @@ impl Ovsdb {
                 if tagged.iter().chain([vlan]).any(|vlan| *vlan == self.park_vlan) =>
             {
                 Err(ProviderError::Configuration(format!(
-                    "{wish}: that is the park VLAN, in which nothing but closed ports may be"
+                    "{wish}: the park VLAN is reserved for closed ports; use another VLAN"
                 )))
             }
             Wish::PortOpen { port, vlan, tagged, mac: _ } => {
@@ -311,7 +314,7 @@ fn unsent(error: ProviderError) -> ProviderError {
         ProviderError::NoAnswer { doing, .. } => ProviderError::Refused {
             doing,
             why: Refusal::Unreachable(
-                "the database did not answer the question before the change".to_owned(),
+                "the database did not answer a query, so the change was not sent".to_owned(),
             ),
         },
         ProviderError::Garbled { doing, why } => {
@@ -376,10 +379,11 @@ impl Port {
                 let why = Refusal::NotConfigured(format!("the switch has no port {name}"));
                 return Err(ProviderError::Refused { doing: doing.to_owned(), why });
             }
-            [_, _, ..] => return Err(garbled("several ports of one name")),
+            [_, _, ..] => return Err(garbled("several ports have this name")),
         };
-        let port = row.as_object().and_then(Port::of).ok_or_else(|| garbled("a port that cannot be read"))?;
-        let config = rows(&results, 1).and_then(<[Value]>::first).ok_or_else(|| garbled("no switch"))?;
+        let port = row.as_object().and_then(Port::of).ok_or_else(|| garbled("invalid Port row"))?;
+        let config =
+            rows(&results, 1).and_then(<[Value]>::first).ok_or_else(|| garbled("no Open_vSwitch row"))?;
         let count = |column: &str| config.get(column).and_then(Value::as_i64);
         let (next, current) = count("next_cfg").zip(count("cur_cfg")).ok_or_else(|| garbled("no cur_cfg"))?;
         Ok((port, current >= next))
@@ -426,7 +430,7 @@ impl Port {
         let protected = if self.protected { ", isolated" } else { "" };
         let links: String =
             links.iter().map(|Link { name, state, .. }| format!(", link {name} {state}")).collect();
-        let pending = if is_applied { "" } else { ", not yet taken over by the switch" };
+        let pending = if is_applied { "" } else { ", not yet applied by the switch" };
         format!("{vlans}{mode}{protected}{links}, token {}{pending}", self.token())
     }
 }
@@ -484,7 +488,7 @@ mod tests {
         assert_eq!((port.tag, port.token(), port.links.len()), (None, LogIndex(12), 2));
         assert_eq!(
             port.reading(&[Link { name: "l1".to_owned(), state: "up".to_owned(), number: None }], false),
-            "no vlan +7 +8, trunk, link l1 up, token i12, not yet taken over by the switch"
+            "no vlan +7 +8, trunk, link l1 up, token i12, not yet applied by the switch"
         );
     }
 }

@@ -56,7 +56,7 @@ impl Run {
 
     /// Tells it the request and waits for its end.
     pub(crate) async fn talk(&mut self, request: &[u8]) -> Result<Ended, Error> {
-        let missing = || Error::other("it has no standard streams");
+        let missing = || Error::other("cannot open its standard input and output");
         let mut input = self.child.stdin.take().ok_or_else(missing)?;
         let output = self.child.stdout.take().ok_or_else(missing)?;
         let complaint = self.child.stderr.take().ok_or_else(missing)?;
@@ -80,7 +80,7 @@ impl Run {
             let length = output.read_to_end(&mut answer).await?;
             match u64::try_from(length) {
                 Ok(0..=ANSWER_MAX) => Ok(()),
-                Ok(_) | Err(_) => Err(Error::other(format!("its answer is longer than {ANSWER_MAX} bytes"))),
+                Ok(_) | Err(_) => Err(Error::other(format!("its output is longer than {ANSWER_MAX} bytes"))),
             }
         };
         let ((), (), _) = tokio::try_join!(tell, take, listen)?;

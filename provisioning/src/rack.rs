@@ -198,7 +198,7 @@ impl Rack {
         let unusable = |why: String| ProviderError::Configuration(format!("rack at {url}: {why}"));
         let base = Url::parse(url).map_err(|error| unusable(error.to_string()))?;
         if base.scheme() != "http" || base.host_str().is_none() || base.cannot_be_a_base() {
-            return Err(unusable("the address has to be http://host:port".to_owned()));
+            return Err(unusable("the address must be http://host:port".to_owned()));
         }
         let http = plain_client(REQUEST_MAX).map_err(|error| unusable(vocabulary::causes(error.as_ref())))?;
         Rack::over(http, base, token).map_err(unusable)
@@ -206,12 +206,12 @@ impl Rack {
 
     /// The same words over another connection: `ha-storage` speaks them, too.
     pub(crate) fn over(http: Client, base: Url, token: &[u8]) -> Result<Self, String> {
-        let token = std::str::from_utf8(token).map_err(|_| "its token is not a text".to_owned())?;
+        let token = std::str::from_utf8(token).map_err(|_| "its token must be valid UTF-8".to_owned())?;
         Ok(Rack { base, token: Arc::new(Zeroizing::new(token.to_owned())), http })
     }
 
     pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
-        let doing = format!("look whether to {wish}");
+        let doing = format!("check progress of \"{wish}\"");
         let path = place(wish);
         match wish {
             Wish::Revoked { holder, .. } => {
@@ -253,9 +253,9 @@ impl Rack {
         described: &Initiators,
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
-        let doing = format!("look for {check}");
+        let doing = format!("check {check}");
         let read = match check {
-            Check::Free(_) => return Ok(Finding::CannotTell(format!("a rack knows nothing of {check}"))),
+            Check::Free(_) => return Ok(Finding::CannotTell(format!("a rack cannot check {check}"))),
             Check::Port(port) => {
                 self.find(&doing, ["ports", &port.port], deadline).await?.map(|port| link_found(&port))
             }
@@ -275,7 +275,9 @@ impl Rack {
                 state.map(|state: SnapshotState| match state.in_use {
                     true => Finding::Fine,
                     false => Finding::Absent(
-                        "it keeps a volume only while nobody has it (`snapshot_in_use`)".to_owned(),
+                        "it cannot snapshot a volume that is in use; set `snapshot_in_use` if the \
+                         storage supports that"
+                            .to_owned(),
                     ),
                 })
             }
@@ -518,7 +520,9 @@ fn not_ok(doing: &str, token: LogIndex, status: StatusCode, body: &[u8]) -> Prov
             Ok(Conflict::HeldByOther { holder }) => Refusal::HeldByOther(holder),
             Err(_) => Refusal::DeviceRefused(text()),
         },
-        StatusCode::UNAUTHORIZED => Refusal::NotAdmitted("it does not know the token".to_owned()),
+        StatusCode::UNAUTHORIZED => {
+            Refusal::NotAdmitted("the token was rejected; check the provider's `token`".to_owned())
+        }
         StatusCode::NOT_FOUND => Refusal::NotConfigured(text()),
         status if status.is_client_error() => Refusal::DeviceRefused(text()),
         _ => return ProviderError::Garbled { doing, why: text() },

@@ -92,7 +92,10 @@ impl Wish {
         let known = || known_as.map(str::to_owned);
         let holder = |node: &NodeId| {
             let why = || {
-                format!("node {node} has no name that the provider knows: no initiator, no node of the cloud")
+                format!(
+                    "the provider cannot identify node {node}; give the node an `initiator`, or an \
+                     `ironic` fencing device for a cloud"
+                )
             };
             known().ok_or_else(|| Refusal::NotConfigured(why()))
         };
@@ -139,15 +142,15 @@ impl fmt::Display for Wish {
         match self {
             Wish::Revoked { volume, holder } => write!(f, "revoke {volume} from {holder}"),
             Wish::Attached { volume, holder, .. } => write!(f, "attach {volume} to {holder}"),
-            Wish::Snapshot { volume, name, .. } => write!(f, "keep {volume} as snapshot {name}"),
+            Wish::Snapshot { volume, name, .. } => write!(f, "create snapshot {name} of {volume}"),
             Wish::VifAttached { port, vif, holder } => write!(f, "attach VIF {vif} to {port} of {holder}"),
             Wish::PortClosed { port, .. } => write!(f, "close port {port}"),
             Wish::PortOpen { port, vlan, tagged, .. } => {
-                write!(f, "open port {port} into vlan {}", vlans(*vlan, tagged))
+                write!(f, "open port {port} in vlan {}", vlans(*vlan, tagged))
             }
             Wish::Claimed { holder, .. } => write!(f, "claim {holder}"),
             Wish::Cleaned { holder } => write!(f, "clean {holder}"),
-            Wish::Boots { node, instance, epoch, .. } => write!(f, "let {node} boot {instance} {epoch}"),
+            Wish::Boots { node, instance, epoch, .. } => write!(f, "set {node} to boot {instance} {epoch}"),
         }
     }
 }

@@ -44,7 +44,7 @@ async fn one_odd_entry_hides_no_other_and_is_told() {
         (*kind, id.as_deref(), node.as_deref()),
         ("volume target", Some(uuid(6, 1).as_str()), Some(uuid(NODE, 1).as_str()))
     );
-    assert!(why.contains("is no id of a volume"), "{why}");
+    assert!(why.contains("is not a valid volume id"), "{why}");
     assert_eq!(read.unread[0].kind, "node");
     // A page whose last entry has no id is none that a next one could follow.
     shelf.of("nodes", 1)["uuid"] = Value::Null;
@@ -82,5 +82,5 @@ async fn an_entry_that_comes_twice_is_taken_once_and_a_list_without_end_is_ended
     shelf.node(3, None);
     let (address, _) = shelf.serve(1).await;
     let error = cloud(address).baremetal().everything(within(20)).await.unwrap_err();
-    assert!(error.to_string().contains("brings nothing new"), "{error}");
+    assert!(error.to_string().contains("has no new entries"), "{error}");
 }

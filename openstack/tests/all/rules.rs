@@ -138,7 +138,10 @@ async fn the_newest_version_that_both_have_is_spoken() {
         Err(CallError::Refused { no: No::Other(406), .. })
     ));
     let error = cloud.baremetal().vifs(&node, within(5)).await.unwrap_err();
-    assert!(error.to_string().ends_with("it speaks 1.1 to 1.38, we need one of 1.67 to 1.99"), "{error}");
+    assert!(
+        error.to_string().ends_with("it supports 1.1 to 1.38, but one of 1.67 to 1.99 is required"),
+        "{error}"
+    );
     assert!(!error.may_have_happened());
     player.done();
 }
@@ -179,7 +182,7 @@ async fn without_a_keystone_nothing_is_sent() {
         let error =
             cloud.baremetal().set_power(&node, PowerTarget::Off, &Times::new(0), deadline).await.unwrap_err();
         assert!(matches!(error, CallError::Unreachable { .. }), "{error:?}");
-        assert!(error.to_string().starts_with("enter the cloud"), "{error}");
+        assert!(error.to_string().starts_with("log in to Keystone"), "{error}");
     }
 }
 
@@ -210,9 +213,9 @@ fn settings_that_cannot_work_are_told() {
         Cloud::new(Settings { keystone, ca, ..at(address) }).unwrap_err().to_string()
     };
     assert!(error("10.0.0.1", None).contains("keystone: "));
-    assert!(error("ftp://10.0.0.1", None).contains("write https://host:port/v3"));
+    assert!(error("ftp://10.0.0.1", None).contains("use https://host:port/v3"));
     assert!(error("https://10.0.0.1:5000", None).ends_with("needs a `ca`"));
-    assert!(error("http://10.0.0.1:5000", Some("x")).contains("it is plain HTTP"));
+    assert!(error("http://10.0.0.1:5000", Some("x")).contains("is plain HTTP"));
     assert!(error("https://10.0.0.1:5000", Some("x")).contains("no certificate"));
     let shown = format!("{:?}", Cloud::new(at(address)).unwrap());
     assert_eq!(shown, "Cloud(http://127.0.0.1:1/v3/auth/tokens as Application(x))");
@@ -319,7 +322,7 @@ async fn an_answer_without_end_is_not_read_to_its_end() {
     let port = "00000000-0000-4000-8000-000000000000".parse().unwrap();
     let error = cloud.network().port(&port, within(10)).await.unwrap_err();
     assert!(
-        matches!(&error, CallError::Unclear { why, .. } if why == "the answer has more than 16777216 bytes"),
+        matches!(&error, CallError::Unclear { why, .. } if why == "the response has more than 16777216 bytes"),
         "{error:?}"
     );
 }

@@ -9,7 +9,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Gives volumes of this host's tgt to one initiator at a time, as the members of the cluster say.
+/// Exports each tgt volume on this host to one initiator at a time, under the cluster's control.
 #[derive(Parser)]
 #[command(
     name = "ha-storage",
@@ -35,7 +35,7 @@ use tokio::signal::unix::{SignalKind, signal};
   ha-storage check && ha-storage          see docs/drivers/iscsi.md"
 )]
 struct Cli {
-    /// The configuration.
+    /// The configuration file.
     #[arg(long, default_value = "/etc/ha-storage.toml", global = true)]
     config: PathBuf,
     #[command(subcommand)]
@@ -44,14 +44,14 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Check the configuration, and whether tgtd and snapshot_program answer; changes nothing.
+    /// Check the configuration, tgtd and snapshot_program without changing anything.
     Check,
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let cli = Cli::parse();
-    let config = Config::load(&cli.config).context("read the configuration")?;
+    let config = Config::load(&cli.config).context("cannot load the configuration")?;
     match cli.verb {
         Some(Verb::Check) => check(&config).await,
         None => run(config).await,
@@ -59,20 +59,20 @@ async fn main() -> Result<()> {
 }
 
 async fn check(config: &Config) -> Result<()> {
-    storage::check(config).context("read the files that the configuration names")?;
-    let targets = Tgt::new(config).targets().await.context("ask tgtd")?;
+    storage::check(config).context("cannot use a file named in the configuration")?;
+    let targets = Tgt::new(config).targets().await.context("cannot query tgtd")?;
     for doubt in
-        storage::check_exports(config, &targets).context("compare the volumes with tgtd's targets")?
+        storage::check_exports(config, &targets).context("the volumes conflict with tgtd's targets")?
     {
         writeln!(std::io::stderr(), "warning: {doubt}")?;
     }
-    let snapshots = storage::check_snapshots(config).await.context("ask snapshot_program")?;
+    let snapshots = storage::check_snapshots(config).await.context("cannot query snapshot_program")?;
     let (volumes, initiators) = (config.volumes.len(), config.initiators.len());
-    let snapshots =
-        snapshots.map(|ours| format!("; snapshot_program answers, it lists {ours} snapshots of ours"));
+    let snapshots = snapshots
+        .map(|ours| format!("; snapshot_program works and lists {ours} snapshots made by ha-storage"));
     writeln!(
         std::io::stdout(),
-        "{volumes} volumes, {initiators} initiators; tgtd answers, it has {} targets{}",
+        "{volumes} volumes, {initiators} initiators; tgtd is running with {} targets{}",
         targets.len(),
         snapshots.unwrap_or_default()
     )?;
@@ -88,6 +88,6 @@ async fn run(config: Config) -> Result<()> {
             _ = interrupt.recv() => {}
         }
     };
-    let keeper = Keeper::open(config.clone()).context("read what is wished for")?;
-    storage::serve(&config, keeper, stop).await.context("serve")
+    let keeper = Keeper::open(config.clone()).context("cannot load the saved state")?;
+    storage::serve(&config, keeper, stop).await.context("cannot start the server")
 }

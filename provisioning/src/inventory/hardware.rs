@@ -33,7 +33,7 @@ pub(super) fn capabilities(node: &Node, ports: &[&NodePort], say: &mut impl FnMu
     match found.check() {
         Ok(()) => found,
         Err(why) => {
-            say(format!("nothing of its hardware is taken: {why}"));
+            say(format!("its hardware properties are ignored: {why}"));
             Capabilities::default()
         }
     }
@@ -65,8 +65,8 @@ fn disk(gib: u64, flags: &BTreeMap<String, String>, say: &mut impl FnMut(String)
     match kinds.as_slice() {
         [kind] => Some(Disks { kind: *kind, size, count: 1 }),
         _ => {
-            say("Ironic does not tell of what kind its disks are (`has_ssd`, `has_nvme_ssd` or `has_rotational` in its \
-                 properties' capabilities); `local_gb` is not taken"
+            say("`local_gb` is ignored because the disk type is unknown; set one of `has_ssd`, \
+                 `has_nvme_ssd` and `has_rotational` in the node's capabilities in Ironic"
                 .to_owned());
             None
         }
@@ -84,10 +84,11 @@ fn nics(ports: &[&NodePort], flags: &BTreeMap<String, String>, say: &mut impl Fn
         };
         match (told.map(str::parse::<Speed>), rdma) {
             (Some(Ok(speed)), rdma) => *counts.entry((speed, rdma)).or_default() += 1,
-            (Some(Err(why)), _) => say(format!("`{SPEED}` of a NIC is not taken: {why}")),
+            (Some(Err(why)), _) => say(format!("`{SPEED}` of a NIC is ignored: {why}")),
             (None, Some(rdma)) => {
                 say(format!(
-                    "has an {rdma} NIC that is not counted: `{SPEED}` in its port's extra has to tell its speed"
+                    "one {rdma} NIC is not counted because its speed is unknown; set `{SPEED}` in its \
+                     port's `extra`"
                 ));
             }
             (None, None) => {}

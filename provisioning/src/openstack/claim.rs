@@ -65,7 +65,7 @@ impl Claimant {
 
 /// That a claim by somebody else is in the way.
 pub(super) fn claimed_by_other(claim: &str) -> Refusal {
-    Refusal::HeldByOther(format!("whoever claimed it in Ironic (instance_uuid {claim})"))
+    Refusal::HeldByOther(format!("another Ironic user (instance_uuid {claim})"))
 }
 
 impl Openstack {
@@ -94,7 +94,7 @@ impl Openstack {
         }
         let Some(resource_class) = node.resource_class.clone() else {
             let command = format!("openstack baremetal node set --resource-class CLASS {}", node.uuid);
-            let why = format!("nobody can claim it, for it has no resource class in Ironic: `{command}`");
+            let why = format!("it has no resource class in Ironic, so it cannot be claimed; run `{command}`");
             return Err(refused(Refusal::DeviceRefused(why)));
         };
         let uuid = self.claimant.claim_of(&node.uuid);
@@ -122,7 +122,7 @@ impl Openstack {
         };
         baremetal.delete_allocation(&id(&uuid)?, permit, deadline).await?;
         if is_decided {
-            let why = claim.last_error.unwrap_or_else(|| "Ironic does not say why".to_owned());
+            let why = claim.last_error.unwrap_or_else(|| "Ironic gave no reason".to_owned());
             let advice = match node.owner.or(node.lessee) {
                 Some(_) => String::new(),
                 None => format!(
@@ -133,7 +133,7 @@ impl Openstack {
             return Err(refused(Refusal::DeviceRefused(format!("it could not be claimed: {why}{advice}"))));
         }
         // A conductor that died, or whose database failed it, leaves a claim so for good.
-        tracing::warn!(node = %name, claim = uuid, %waited, "Ironic does not decide about a claim, which is taken back");
+        tracing::warn!(node = %name, claim = uuid, %waited, "Ironic did not complete the allocation in time; deleted it");
         Ok(())
     }
 
@@ -211,7 +211,7 @@ pub(super) mod tests {
                 json!({ "provision_state": "available", "maintenance": true, "maintenance_reason": "fans" }),
                 faulty("it is in maintenance: fans"),
             ),
-            (json!({ "extra": { "ha_boots": "web e2" } }), faulty("it is Active, told to run web e2")),
+            (json!({ "extra": { "ha_boots": "web e2" } }), faulty("it is Active, assigned to web e2")),
         ] {
             assert_eq!(us.finding(&node(&entries)), finding, "{entries}");
         }

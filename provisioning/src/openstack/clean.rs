@@ -87,8 +87,10 @@ impl Openstack {
                 return Ok(node);
             }
             if !next_look(asked, until).await {
-                let why =
-                    Refusal::DeviceRefused(format!("Ironic does not switch it off: it is {}", told(&node)));
+                let why = Refusal::DeviceRefused(format!(
+                    "Ironic did not power it off in time: it is {}",
+                    told(&node)
+                ));
                 return Err(ProviderError::Refused { doing: wish.to_string(), why });
             }
         }
@@ -116,7 +118,7 @@ impl Openstack {
 fn hindrance(node: &Node, us: &Claimant) -> Option<Refusal> {
     let refused = |why: String| Some(Refusal::DeviceRefused(why));
     if node.maintenance && !node.is_fenced() && node.fault.as_deref() != Some(CLEAN_FAILURE) {
-        return refused(format!("it is in maintenance, and not by us: {}", reason(node)));
+        return refused(format!("someone else put it in maintenance: {}", reason(node)));
     }
     if node.protected {
         return refused("it is protected in Ironic".to_owned());
@@ -128,7 +130,8 @@ fn hindrance(node: &Node, us: &Claimant) -> Option<Refusal> {
             if !node.is_fenced() && node.power_state != Some(PowerState::Off) =>
         {
             refused(
-                "it is on, and in no maintenance of ours: `hactl node power off` first, if nobody uses it"
+                "it is on and was not fenced by this cluster; if it is not in use, run `hactl node \
+                 power off` first"
                     .to_owned(),
             )
         }
@@ -172,24 +175,24 @@ mod tests {
         for (entries, why) in [
             (
                 json!({ "maintenance": true, "maintenance_reason": "new DIMMs" }),
-                "the device refused: it is in maintenance, and not by us: new DIMMs",
+                "the device refused: someone else put it in maintenance: new DIMMs",
             ),
             (
                 json!({ "maintenance": true, "fault": "power failure" }),
-                "the device refused: it is in maintenance, and not by us: no reason given",
+                "the device refused: someone else put it in maintenance: no reason given",
             ),
             (json!({ "protected": true }), "the device refused: it is protected in Ironic"),
             (
                 json!({ "power_state": "power on" }),
-                "the device refused: it is on, and in no maintenance of ours: `hactl node power off` first, if nobody uses it",
+                "the device refused: it is on and was not fenced by this cluster; if it is not in use, run `hactl node power off` first",
             ),
             (
                 json!({ "power_state": null }),
-                "the device refused: it is on, and in no maintenance of ours: `hactl node power off` first, if nobody uses it",
+                "the device refused: it is on and was not fenced by this cluster; if it is not in use, run `hactl node power off` first",
             ),
             (
                 json!({ "provision_state": "available", "instance_uuid": "a7" }),
-                "held by whoever claimed it in Ironic (instance_uuid a7)",
+                "held by another Ironic user (instance_uuid a7)",
             ),
             (json!({ "provision_state": "rescue" }), "the device refused: it is Other(\"rescue\")"),
         ] {

@@ -192,7 +192,7 @@ impl Openstack {
             return Ok(());
         }
         if let Some(holder) = baremetal.node(&from, deadline).await?.reservation {
-            let why = format!("node {from}, from which it is to be detached, is locked by {holder}");
+            let why = format!("cannot detach it from node {from}, which is locked by {holder}");
             return Err(ProviderError::Refused { doing: wish.to_string(), why: Refusal::DeviceRefused(why) });
         }
         Ok(baremetal.detach_vif(&from, &port.id, permit, deadline).await?)

@@ -51,7 +51,8 @@ impl Openstack {
         )?;
         if held.is_taken() {
             return Ok(Finding::Faulty(format!(
-                "held by another server than {node} ({}); correct the instance's `volumes`, or detach it in Cinder",
+                "held by a server other than {node} ({}); correct the instance's `volumes`, or detach \
+                 it in Cinder",
                 held.reading()
             )));
         }
@@ -96,7 +97,7 @@ impl Openstack {
         } else if node.storage_interface.as_deref() != Some("cinder") {
             "the node does not get its volumes through Cinder; set its storage_interface to cinder"
         } else if peer.is_none() {
-            "storage was not told whom to lock out; give the node a volume connector in Ironic"
+            "the initiator to lock out is unknown; give the node a volume connector in Ironic"
         } else {
             return Ok(None);
         };
@@ -155,7 +156,11 @@ impl Openstack {
     ) -> Result<State, ProviderError> {
         let held = self.held(volume, holder, deadline).await?;
         let is_noted = self.target(&held.volume.id, holder, deadline).await?.is_some();
-        let noted = if is_noted { "noted at the node" } else { "not noted at the node" };
+        let noted = if is_noted {
+            "the node has a volume target for it"
+        } else {
+            "the node has no volume target for it"
+        };
         Ok(State::new(!held.is_taken() && is_noted, format!("{}; {noted}", held.reading())))
     }
 
@@ -256,8 +261,8 @@ impl Held {
         let all: Vec<String> =
             self.by_ironic.iter().chain(&self.by_nova).chain(&self.others).map(whose).collect();
         match all.is_empty() {
-            true => format!("{:?}, nobody has it", self.volume.status),
-            false => format!("{:?}, attached for {}", self.volume.status, all.join(", ")),
+            true => format!("{:?}, not attached", self.volume.status),
+            false => format!("{:?}, attached to {}", self.volume.status, all.join(", ")),
         }
     }
 

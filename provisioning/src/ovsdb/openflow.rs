@@ -48,13 +48,13 @@ impl Channel {
         channel.receive(HELLO).await?;
         channel.send(FEATURES_REQUEST, &[]).await?;
         if !channel.receive(FEATURES_REPLY).await?.starts_with(&datapath.to_be_bytes()) {
-            return Err(Error::other("another bridge answers there"));
+            return Err(Error::other("a different bridge listens at that address"));
         }
         channel.send(MULTIPART_REQUEST, &PORT_DESC).await?;
         loop {
             let reply = channel.receive(MULTIPART_REPLY).await?;
             let [0, 13, _, flags, _, _, _, _, ports @ ..] = reply.as_slice() else {
-                return Err(Error::other("its answer is not a list of ports"));
+                return Err(Error::other("the response is not a list of ports"));
             };
             let is_ours = |port: &&[u8; 64]| numbers.iter().any(|it| port.starts_with(&it.to_be_bytes()));
             channel.links.extend(ports.as_chunks().0.iter().filter(is_ours).filter_map(Link::of));
@@ -98,7 +98,7 @@ impl Channel {
             self.stream.read_exact(&mut header).await?;
             let [version, kind, high, low, ..] = header;
             if version < VERSION || (version > VERSION && kind != HELLO) {
-                return Err(Error::other("it does not speak OpenFlow 1.3"));
+                return Err(Error::other("it does not support OpenFlow 1.3"));
             }
             let length = usize::from(u16::from_be_bytes([high, low])).checked_sub(HEADER);
             let mut body = vec![0; length.ok_or_else(|| Error::other("a message is too short"))?];
@@ -155,7 +155,7 @@ mod tests {
         let whole = bridge([0x24, 0x25]);
         assert_eq!(is_blocked(&whole, 9, &[1, 2]).await, Ok(true));
         assert_eq!(is_blocked(&bridge([0x24, 0x20]), 9, &[1, 2]).await, Ok(false));
-        assert!(is_blocked(&whole, 8, &[1]).await.unwrap_err().contains("another bridge"));
+        assert!(is_blocked(&whole, 8, &[1]).await.unwrap_err().contains("a different bridge"));
         assert!(is_blocked(&whole, 9, &[1, 3]).await.unwrap_err().contains("every link"));
         for cut in 0..whole.len() {
             assert!(is_blocked(&whole[..cut], 9, &[1, 2]).await.is_err(), "{cut}");
@@ -164,7 +164,7 @@ mod tests {
             (message(2, &[]).repeat(MESSAGES_MAX), "no answer within"),
             (message(ERROR, &[]), "OpenFlow error"),
             (vec![VERSION, 0, 0, 7, 0, 0, 0, 0], "too short"),
-            (b"HTTP/1.1 400".to_vec(), "does not speak"),
+            (b"HTTP/1.1 400".to_vec(), "does not support"),
         ] {
             assert!(is_blocked(&says, 9, &[1]).await.unwrap_err().contains(why), "{why}");
         }

@@ -121,7 +121,7 @@ impl Wire {
                 Some(Err(_)) | None => {}
             }
             if self.read.len() > ANSWER_MAX {
-                let why = format!("the answer is longer than {ANSWER_MAX} bytes");
+                let why = format!("the response is longer than {ANSWER_MAX} bytes");
                 return Err(Error::new(ErrorKind::InvalidData, why));
             }
             if self.stream.read_buf(&mut self.read).await? == 0 {

@@ -102,7 +102,7 @@ pub struct Initiator {
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    #[error("read {}", path.display())]
+    #[error("cannot read {}", path.display())]
     Read { path: PathBuf, source: std::io::Error },
     #[error("{}", path.display())]
     Document { path: PathBuf, source: Box<toml::de::Error> },
@@ -181,14 +181,18 @@ impl Config {
     fn check(&self) -> Result<(), ConfigError> {
         let bad = |why: String| Err(ConfigError::Value(why));
         if self.snapshot_in_use && self.snapshot_program.is_none() {
-            return bad("snapshot_in_use says something of a snapshot_program, and there is none".to_owned());
+            return bad(
+                "snapshot_in_use needs a snapshot_program; set one or remove snapshot_in_use".to_owned()
+            );
         }
         match (&self.certificate, &self.key) {
             (Some(_), Some(_)) => {}
             (None, None) if self.listen.ip().is_loopback() => {}
-            (None, None) => return bad(format!("listen on {}: needs `certificate` and `key`", self.listen)),
+            (None, None) => {
+                return bad(format!("listening on {} needs `certificate` and `key`", self.listen));
+            }
             (Some(_), None) | (None, Some(_)) => {
-                return bad("`certificate` and `key` go together".to_owned());
+                return bad("`certificate` and `key` must be set together".to_owned());
             }
         }
         if let Some(program) = self.snapshot_program.as_ref().filter(|program| !program.is_absolute()) {
@@ -197,37 +201,47 @@ impl Config {
         let (mut names, mut targets, mut backings) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
         for VolumeConfig { name, target, backing, .. } in &self.volumes {
             if name.as_str().len() > VOLUME_NAME_MAX {
-                return bad(format!("volume {name}: a name has {VOLUME_NAME_MAX} characters at most here"));
+                return bad(format!(
+                    "volume {name}: the name must have at most {VOLUME_NAME_MAX} characters"
+                ));
             }
             if !is_iscsi_name(target) {
-                return bad(format!("volume {name}: {target:?} is no iSCSI name"));
+                return bad(format!("volume {name}: {target:?} is not a valid iSCSI name"));
             }
             let is_plain = backing.to_str().is_some_and(|path| !path.contains(char::is_control));
             if !backing.is_absolute() || !is_plain {
                 return bad(format!("volume {name}: backing {backing:?} is not an absolute path"));
             }
             if !names.insert(name) || !targets.insert(target) || !backings.insert(backing) {
-                return bad(format!("volume {name}: its name, target or backing is another's, too"));
+                return bad(format!(
+                    "volume {name}: another volume has the same name, target or backing; each must be unique"
+                ));
             }
         }
         let (mut names, mut users) = (BTreeSet::new(), BTreeSet::new());
         for Initiator { name, chap_user, chap_secret_file } in &self.initiators {
             if !is_iscsi_name(name) {
-                return bad(format!("initiator {name:?} is no iSCSI name"));
+                return bad(format!("initiator {name:?} is not a valid iSCSI name"));
             }
             if chap_user.is_some() != chap_secret_file.is_some() {
-                return bad(format!("initiator {name}: `chap_user` and `chap_secret_file` go together"));
+                return bad(format!(
+                    "initiator {name}: `chap_user` and `chap_secret_file` must be set together"
+                ));
             }
             let is_user = |user: &String| {
                 (1..=NAME_MAX).contains(&user.len())
                     && user.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b))
             };
             if let Some(user) = chap_user.as_ref().filter(|user| !is_user(user)) {
-                return bad(format!("initiator {name}: chap_user {user:?} is not of a-z, A-Z, 0-9, '-._'"));
+                return bad(format!(
+                    "initiator {name}: chap_user {user:?} is invalid; use only a-z, A-Z, 0-9, '-._'"
+                ));
             }
             let is_new = chap_user.as_ref().is_none_or(|user| users.insert(user));
             if !names.insert(name.to_ascii_lowercase()) || !is_new {
-                return bad(format!("initiator {name}: its name or chap_user is another's, too"));
+                return bad(format!(
+                    "initiator {name}: another initiator has the same name or chap_user; each must be unique"
+                ));
             }
         }
         Ok(())
@@ -251,7 +265,9 @@ pub(super) fn read(path: &Path) -> Result<Zeroizing<String>, ConfigError> {
     let mut text = Zeroizing::new(String::new());
     let length = open(path)?.take(FILE_MAX + 1).read_to_string(&mut text);
     match length.map_err(|source| ConfigError::Read { path: path.to_owned(), source })? as u64 > FILE_MAX {
-        true => Err(ConfigError::Value(format!("{}: it is longer than {FILE_MAX} bytes", path.display()))),
+        true => {
+            Err(ConfigError::Value(format!("{}: the file is longer than {FILE_MAX} bytes", path.display())))
+        }
         false => Ok(text),
     }
 }
@@ -261,7 +277,10 @@ pub(super) fn read_private(path: &Path) -> Result<Zeroizing<String>, ConfigError
     let metadata = open(path)?.metadata();
     match metadata.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?.mode() & 0o077 {
         0 => read(path),
-        _ => Err(ConfigError::Value(format!("{}: others can use it; `chmod 600` it", path.display()))),
+        _ => Err(ConfigError::Value(format!(
+            "{}: other users can access the file; run `chmod 600` on it",
+            path.display()
+        ))),
     }
 }
 
@@ -271,7 +290,8 @@ fn secret(path: &Path, min: usize) -> Result<Zeroizing<String>, ConfigError> {
     match is_plain && (min..=SECRET_MAX).contains(&secret.len()) {
         true => Ok(secret),
         false => Err(ConfigError::Value(format!(
-            "{}: a secret is one line of {min} to {SECRET_MAX} printable ASCII characters without spaces and commas",
+            "{}: a secret must be one line of {min} to {SECRET_MAX} printable ASCII characters \
+             without spaces or commas",
             path.display()
         ))),
     }
@@ -303,12 +323,12 @@ mod tests {
         assert_eq!(check(GOOD), Ok(()));
         for (old, new, says) in [
             ("127.0.0.1", "10.0.0.1", "needs `certificate`"),
-            ("token_file", "key = \"/k\"\ntoken_file", "go together"),
-            ("iqn.2026-01.lab:v1", "ALL", "no iSCSI name"),
-            ("iqn.2026-01.lab:n1", "10.0.0.1", "no iSCSI name"),
-            ("iqn.2026-01.lab:n1", "iqn.2026-01.lab:N1", "no iSCSI name"),
+            ("token_file", "key = \"/k\"\ntoken_file", "set together"),
+            ("iqn.2026-01.lab:v1", "ALL", "valid iSCSI name"),
+            ("iqn.2026-01.lab:n1", "10.0.0.1", "valid iSCSI name"),
+            ("iqn.2026-01.lab:n1", "iqn.2026-01.lab:N1", "valid iSCSI name"),
             ("/dev/vg/v1", "vg/v1", "absolute"),
-            ("lab:n1\"", "lab:n1\"\nchap_user = \"u\"", "go together"),
+            ("lab:n1\"", "lab:n1\"\nchap_user = \"u\"", "set together"),
             ("state", "stat", "unknown field"),
             ("state", "snapshot_program = \"snap\"\nstate", "absolute"),
         ] {
@@ -317,7 +337,7 @@ mod tests {
         }
         let twice =
             GOOD.replace("[[initiator]]", "[[initiator]]\nname = \"iqn.2026-01.lab:n1\"\n[[initiator]]");
-        assert!(check(&twice).unwrap_err().contains("another's"));
+        assert!(check(&twice).unwrap_err().contains("must be unique"));
     }
 
     #[test]
@@ -332,7 +352,7 @@ mod tests {
         };
         assert_eq!(read(0o600, "twelve-chars\n").as_deref(), Ok("twelve-chars"));
         for (mode, text, says) in [
-            (0o640, "twelve-chars\n", "others can use it"),
+            (0o640, "twelve-chars\n", "other users can access"),
             (0o600, "eleven-char\n", "one line of 12 to"),
             (0o600, "twelve-chars\nand more", "without spaces"),
         ] {

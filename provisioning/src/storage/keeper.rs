@@ -43,24 +43,26 @@ pub struct Keeper {
 /// tgt could not be made to agree, or does not say.
 #[derive(Debug, thiserror::Error)]
 pub enum KeeperError {
-    #[error("tgtd does not say what it has")]
+    #[error("cannot query tgtd")]
     Silent(#[source] TgtError),
     #[error("volume {volume}")]
     Tgt { volume: VolumeId, source: TgtError },
-    #[error("keep what is wished for")]
+    #[error("cannot save the desired state")]
     Record(#[source] RecordError),
-    #[error("volume {volume}: read the CHAP secret of its holder")]
+    #[error("volume {volume}: cannot read the CHAP secret of its holder")]
     Secret { volume: VolumeId, source: ConfigError },
     #[error(
-        "volume {volume}: its holder {holder} is no [[initiator]] of the configuration; put it back, or revoke it"
+        "volume {volume}: its holder {holder} is not a configured [[initiator]]; add it again, or \
+         revoke the volume"
     )]
     Unknown { volume: VolumeId, holder: String },
     #[error(
-        "volume {volume}: its target {tid} offers {found}; `tgtadm --lld iscsi --mode target --op delete --tid {tid}`"
+        "volume {volume}: its target {tid} exports {found} instead; run `tgtadm --lld iscsi --mode \
+         target --op delete --tid {tid}`"
     )]
     OtherBacking { volume: VolumeId, tid: u32, found: String },
     /// Something else offers it, too, so nobody can tell who may use it.
-    #[error("volume {volume}: {target} (target {tid}) offers its backing, too; delete that with tgtadm")]
+    #[error("volume {volume}: {target} (target {tid}) exports the same disk; delete that target with tgtadm")]
     OtherTarget {
         volume: VolumeId,
         /// The other target, or its own with another logical unit.
@@ -70,7 +72,9 @@ pub enum KeeperError {
     },
     #[error("volume {volume}")]
     Snapshot { volume: VolumeId, source: SnapshotError },
-    #[error("volume {volume}: tgt does not come to what is wished for within {AGREE_MAX:?}; next: {next}")]
+    #[error(
+        "volume {volume}: tgt did not reach the desired state within {AGREE_MAX:?}; pending step: {next}"
+    )]
     Late {
         volume: VolumeId,
         /// What there is still to do.
@@ -182,11 +186,11 @@ impl Keeper {
         }
         for old in change.surplus(&there) {
             match snapshots.delete(volume, old).await {
-                Ok(()) => tracing::info!(volume = %volume.name, snapshot = %old, "deleted"),
+                Ok(()) => tracing::info!(volume = %volume.name, snapshot = %old, "snapshot deleted"),
                 // The new one is there, and that is what was asked for; the next one tries again.
                 Err(error) => {
                     let error = vocabulary::causes(&error);
-                    tracing::warn!(volume = %volume.name, error, "delete an old snapshot");
+                    tracing::warn!(volume = %volume.name, error, "cannot delete an old snapshot");
                 }
             }
         }
@@ -212,7 +216,7 @@ impl Keeper {
         if made.is_err() && snapshots.list(volume).await.map_err(unknown)?.contains(&change.name) {
             snapshots.delete(volume, change.name).await.map_err(unknown)?;
         }
-        made.inspect(|()| tracing::info!(volume = %volume.name, snapshot = %change.name, "kept"))
+        made.inspect(|()| tracing::info!(volume = %volume.name, snapshot = %change.name, "snapshot created"))
     }
 
     /// True for a backup, where the administrator says that the program can make one of a volume in use.
@@ -238,8 +242,8 @@ impl Keeper {
             }
             (Some(holder), SnapshotName::Backup(_)) => {
                 return Err(ChangeError::BadWords(format!(
-                    "{holder} has the volume, and this storage host keeps none that is in use: it is not said of its \
-                     snapshot_program that it can (`snapshot_in_use`)"
+                    "cannot snapshot the volume while {holder} is using it; set `snapshot_in_use` if \
+                     snapshot_program supports that"
                 )));
             }
             (None, _) => {}
@@ -268,7 +272,9 @@ impl Keeper {
                 Err(ChangeError::Conflict(Conflict::HeldByOther { holder: holder.clone() }))
             }
             (VolumeChange::Attach { .. }, _) if self.config.initiator(initiator).is_none() => {
-                Err(ChangeError::BadWords(format!("{initiator} is no [[initiator]] of the configuration")))
+                Err(ChangeError::BadWords(format!(
+                    "{initiator} is not a configured [[initiator]]; add it to ha-storage's configuration"
+                )))
             }
             (VolumeChange::Attach { .. }, _) => Ok(Record { holder: Some(initiator.clone()), ..record }),
             (VolumeChange::Revoke { .. }, _) if is_holder => {
@@ -523,18 +529,18 @@ impl Step {
 impl std::fmt::Display for Step {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Step::MakeTarget => write!(f, "make its target"),
-            Step::MakeLun(tid) => write!(f, "make the logical unit of target {tid}"),
-            Step::NameLun(tid) => write!(f, "name the logical unit of target {tid}"),
-            Step::BindAccount(tid, user) => write!(f, "ask for account {user} at target {tid}"),
-            Step::Bind(tid, holder) => write!(f, "give the right to target {tid} to {holder}"),
-            Step::Unbind(tid, rule) => write!(f, "take the right to target {tid} from {rule}"),
+            Step::MakeTarget => write!(f, "create the target"),
+            Step::MakeLun(tid) => write!(f, "create the logical unit of target {tid}"),
+            Step::NameLun(tid) => write!(f, "set the SCSI id of target {tid}"),
+            Step::BindAccount(tid, user) => write!(f, "bind account {user} to target {tid}"),
+            Step::Bind(tid, holder) => write!(f, "grant {holder} access to target {tid}"),
+            Step::Unbind(tid, rule) => write!(f, "revoke access to target {tid} from {rule}"),
             Step::EndConnection(tid, sid, cid) => {
-                write!(f, "end connection {cid} of session {sid} with target {tid}")
+                write!(f, "close connection {cid} of session {sid} with target {tid}")
             }
             Step::Wait => write!(f, "wait for a session to end"),
-            Step::UnbindAccount(tid, user) => write!(f, "take account {user} from target {tid}"),
-            Step::DeleteTarget(tid) => write!(f, "give up target {tid}"),
+            Step::UnbindAccount(tid, user) => write!(f, "unbind account {user} from target {tid}"),
+            Step::DeleteTarget(tid) => write!(f, "delete target {tid}"),
         }
     }
 }

@@ -51,7 +51,7 @@ impl Generation {
 }
 
 #[derive(Debug, thiserror::Error)]
-#[error("{doing} {}", path.display())]
+#[error("cannot {doing} {}", path.display())]
 pub struct RecordError {
     doing: &'static str,
     path: PathBuf,
@@ -78,10 +78,10 @@ impl Store {
             // Without this a loss of power could take the directory with all records in it.
             made => made.and_then(|()| File::open(directory.join(".."))?.sync_all()),
         }
-        .map_err(error("make", directory))?;
+        .map_err(error("create", directory))?;
         let file = File::create(&lock).map_err(error("open", &lock))?;
         let locked = file.try_lock().map_err(Error::from);
-        locked.map_err(error("lock (does another ha-storage run?)", &lock))?;
+        locked.map_err(error("lock (is another ha-storage running?)", &lock))?;
         Ok(Store { directory: directory.to_owned(), _lock: file })
     }
 
@@ -153,6 +153,6 @@ mod tests {
             assert!(store.read(&volume).is_err() && store.last().is_err(), "{broken}");
         }
         let second = Store::open(directory.path()).unwrap_err();
-        assert!(second.to_string().contains("does another ha-storage run?"), "{second}");
+        assert!(second.to_string().contains("is another ha-storage running?"), "{second}");
     }
 }

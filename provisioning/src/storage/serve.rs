@@ -46,9 +46,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 pub enum ServeError {
     #[error(transparent)]
     Config(ConfigError),
-    #[error("set up TLS with `certificate` and `key`")]
+    #[error("cannot set up TLS with `certificate` and `key`")]
     Tls(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("listen on {address}")]
+    #[error("cannot listen on {address}")]
     Listen { address: std::net::SocketAddr, source: std::io::Error },
 }
 
@@ -105,7 +105,7 @@ pub async fn serve(
             never = &mut tending => match never {},
             Some(ended) = connections.join_next() => {
                 if let Err(error) = ended {
-                    tracing::error!(%error, "a connection has panicked");
+                    tracing::error!(%error, "a connection handler panicked; report this as a bug");
                 }
             }
             (place, accepted) = accept => match accepted {
@@ -118,7 +118,7 @@ pub async fn serve(
                     });
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "accept a connection");
+                    tracing::warn!(%error, "cannot accept a connection; retrying");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },
@@ -137,9 +137,9 @@ async fn tend(keeper: &Keeper) -> Infallible {
         if errors != before {
             errors
                 .iter()
-                .for_each(|error| tracing::warn!(error, "tgt does not agree with what is wished for"));
+                .for_each(|error| tracing::warn!(error, "tgt is not in the desired state; retrying"));
             if errors.is_empty() {
-                tracing::info!("tgt agrees with what is wished for");
+                tracing::info!("tgt is in the desired state");
             }
             before = errors;
         }
@@ -164,14 +164,14 @@ fn acceptor(config: &Config) -> Result<Option<TlsAcceptor>, ServeError> {
 
 async fn connection(stream: TcpStream, tls: Option<TlsAcceptor>, router: Router) {
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "set TCP_NODELAY");
+        tracing::debug!(%error, "cannot set TCP_NODELAY");
     }
     match tls {
         None => http(stream, router).await,
         Some(tls) => match tokio::time::timeout(HEADER_MAX, tls.accept(stream)).await {
             Ok(Ok(stream)) => http(stream, router).await,
-            Ok(Err(error)) => tracing::debug!(%error, "TLS handshake"),
-            Err(_) => tracing::debug!("TLS handshake took too long"),
+            Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
+            Err(_) => tracing::debug!("TLS handshake timed out"),
         },
     }
 }

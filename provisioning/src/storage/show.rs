@@ -54,14 +54,14 @@ impl Lun {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ShowError {
-    #[error("it is longer than {TEXT_MAX} bytes")]
+    #[error("tgtadm's output is longer than {TEXT_MAX} bytes")]
     TooLong,
-    #[error("line {line} of what tgtadm shows is not understood")]
+    #[error("cannot parse line {line} of tgtadm's output")]
     Line {
         /// Counts from 1.
         line: usize,
     },
-    #[error("what tgtadm shows {0}")]
+    #[error("tgtadm's output {0}")]
     Whole(&'static str),
 }
 
@@ -110,15 +110,15 @@ pub fn targets(text: &str) -> Result<Vec<Target>, ShowError> {
         understood.ok_or(ShowError::Line { line: index + 1 })?;
     }
     if part != Part::Rules {
-        return Err(ShowError::Whole("ends too early"));
+        return Err(ShowError::Whole("is truncated"));
     }
     let (mut tids, mut names) = (BTreeSet::new(), BTreeSet::new());
     if !targets.iter().all(|target| tids.insert(target.tid) && names.insert(&target.name)) {
-        return Err(ShowError::Whole("names a target twice"));
+        return Err(ShowError::Whole("lists a target twice"));
     }
     let is_whole = |session: &Session| !session.initiator.is_empty();
     if !targets.iter().flat_map(|target| &target.sessions).all(is_whole) {
-        return Err(ShowError::Whole("has a session of nobody"));
+        return Err(ShowError::Whole("has a session without an initiator"));
     }
     Ok(targets)
 }
@@ -252,7 +252,7 @@ mod tests {
             let is_whole_but_for_rules = BUSY[..at].contains("ACL information:");
             assert_eq!(cut.is_ok(), is_whole_but_for_rules, "{}", &BUSY[..at]);
         }
-        assert_eq!(targets(&format!("{BUSY}{BUSY}")), Err(ShowError::Whole("names a target twice")));
+        assert_eq!(targets(&format!("{BUSY}{BUSY}")), Err(ShowError::Whole("lists a target twice")));
         assert_eq!(targets(&"x".repeat(TEXT_MAX + 1)), Err(ShowError::TooLong));
     }
 

@@ -35,14 +35,14 @@ struct Turns {
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
-    #[error("{doing}: run {}", program.display())]
+    #[error("{doing}: cannot run {}", program.display())]
     Run { doing: String, program: PathBuf, source: std::io::Error },
     /// It took too long and was ended.
-    #[error("{doing}: {} did not end within {RUN_MAX:?}", program.display())]
+    #[error("{doing}: {} timed out after {RUN_MAX:?}", program.display())]
     Late { doing: String, program: PathBuf },
     #[error("{doing}: {} failed: {said}", program.display())]
     Failed { doing: String, program: PathBuf, said: String },
-    #[error("{doing}: {} succeeded, and does not list it", program.display())]
+    #[error("{doing}: {} reported success, but does not list the snapshot; check its `list` action", program.display())]
     NotListed { doing: String, program: PathBuf },
 }
 
@@ -76,7 +76,7 @@ impl Snapshots {
         volume: &VolumeConfig,
         name: SnapshotName,
     ) -> Result<(), SnapshotError> {
-        let doing = format!("make snapshot {name} of {}", volume.name);
+        let doing = format!("create snapshot {name} of {}", volume.name);
         self.run(&doing, "create", volume, Some(name)).await?;
         match self.list(volume).await?.contains(&name) {
             true => Ok(()),

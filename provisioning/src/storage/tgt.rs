@@ -28,7 +28,7 @@ pub struct Tgt {
 
 #[derive(Debug, thiserror::Error)]
 pub enum TgtError {
-    #[error("{doing}: run {}", program.display())]
+    #[error("{doing}: cannot run {}", program.display())]
     Run { doing: String, program: PathBuf, source: std::io::Error },
     #[error("{doing}: tgtd did not answer within {CALL_MAX:?}")]
     Late { doing: String },
@@ -58,7 +58,7 @@ impl Tgt {
 
     /// A target, to which nobody has a right. It has no logical unit yet.
     pub(super) async fn make_target(&self, tid: u32, volume: &VolumeConfig) -> Result<(), TgtError> {
-        let doing = format!("make target {tid}");
+        let doing = format!("create target {tid}");
         let tid = tid.to_string();
         self.done(&doing, &["--mode", "target", "--op", "new", "--tid", &tid, "-T", &volume.target]).await
     }
@@ -66,7 +66,7 @@ impl Tgt {
     /// Its logical unit.
     pub(super) async fn make_lun(&self, tid: u32, volume: &VolumeConfig) -> Result<(), TgtError> {
         let path = volume.backing.to_string_lossy();
-        let doing = format!("make the logical unit of target {tid} from {path} (is it there?)");
+        let doing = format!("create the logical unit of target {tid} from {path} (does it exist?)");
         let (tid, lun) = (tid.to_string(), LUN.to_string());
         let store: &[&str] = match volume.backing_type {
             BackingType::Direct => &["--bstype", "rdwr", "--bsoflags", "direct"],
@@ -82,7 +82,7 @@ impl Tgt {
     /// Gives it the volume's name as id and serial number. tgt's own come from its numbers, and nodes would see another disk
     /// after each restart.
     pub(super) async fn name_lun(&self, tid: u32, volume: &VolumeConfig) -> Result<(), TgtError> {
-        let doing = format!("name the logical unit of target {tid}");
+        let doing = format!("set the SCSI id of target {tid}");
         let (tid, lun) = (tid.to_string(), LUN.to_string());
         let ids = format!("scsi_id={0},scsi_sn={0}", volume.name);
         let words =
@@ -104,7 +104,7 @@ impl Tgt {
 
     pub(super) async fn make_account(&self, user: &str, secret: &str) -> Result<(), TgtError> {
         let words = ["--mode", "account", "--op", "new", "--user", user, "--password", secret];
-        self.done(&format!("make account {user}"), &words).await
+        self.done(&format!("create account {user}"), &words).await
     }
 
     pub(super) async fn bind_account(&self, tid: u32, user: &str) -> Result<(), TgtError> {
@@ -118,7 +118,7 @@ impl Tgt {
     }
 
     pub(super) async fn bind(&self, tid: u32, initiator: &str) -> Result<(), TgtError> {
-        let doing = format!("let {initiator} log in to target {tid}");
+        let doing = format!("grant {initiator} access to target {tid}");
         let tid = tid.to_string();
         let words = ["--mode", "target", "--op", "bind", "--tid", &tid, "--initiator-name", initiator];
         self.done(&doing, &words).await
@@ -126,7 +126,7 @@ impl Tgt {
 
     /// Takes a rule out of the access list, a name or (somebody else made it) an address.
     pub(super) async fn unbind(&self, tid: u32, rule: &str) -> Result<(), TgtError> {
-        let doing = format!("let {rule} log in to target {tid} no more");
+        let doing = format!("revoke access to target {tid} from {rule}");
         let tid = tid.to_string();
         let unbind =
             |kind: &'static str| ["--mode", "target", "--op", "unbind", "--tid", tid.as_str(), kind, rule];
@@ -137,7 +137,7 @@ impl Tgt {
     }
 
     pub(super) async fn end_connection(&self, tid: u32, sid: u64, cid: u32) -> Result<(), TgtError> {
-        let doing = format!("end connection {cid} of session {sid} with target {tid}");
+        let doing = format!("close connection {cid} of session {sid} with target {tid}");
         let (tid, sid, cid) = (tid.to_string(), sid.to_string(), cid.to_string());
         let words = ["--mode", "conn", "--op", "delete", "--tid", &tid, "--sid", &sid, "--cid", &cid];
         self.done(&doing, &words).await
@@ -172,7 +172,7 @@ impl Tgt {
         }
         String::from_utf8(output).map_err(|_| TgtError::Unreadable {
             doing: doing.to_owned(),
-            source: ShowError::Whole("is not a text"),
+            source: ShowError::Whole("is not valid UTF-8"),
         })
     }
 }

@@ -419,7 +419,7 @@ async fn a_cloud_takes_nothing_from_anybody_but_the_node() {
         assert!(who.contains(cloud::OTHER), "{who}");
     }
     let claimed = Outcome::Refused(Refusal::HeldByOther(format!(
-        "whoever claimed it in Ironic (instance_uuid {})",
+        "another Ironic user (instance_uuid {})",
         cloud::OTHER
     )));
     for action in [&actions[5], &actions[8]] {
@@ -511,7 +511,7 @@ async fn a_cloud_says_what_it_has() {
     let unknown = Check::Boot(Boot { provider: provider(), image: "silver".to_owned() });
     assert_eq!(
         found(&device, &unknown, PATIENCE).await,
-        Finding::Absent("no deployment is called silver".to_owned())
+        Finding::Absent("no deployment is called silver; add it to [provider.deployments]".to_owned())
     );
 }
 
@@ -601,7 +601,7 @@ fn unusable_configuration_is_refused_and_the_token_is_never_shown() {
     let backend = Backend::from_config(&kind("http://127.0.0.1:1"), b"sesame", Us::nobody()).unwrap();
     assert!(!format!("{backend:?}").contains("sesame"));
     let error = Backend::from_config(&kind("http://127.0.0.1:1"), &[0xff, 0xfe], Us::nobody()).unwrap_err();
-    assert!(error.to_string().contains("not a text"));
+    assert!(error.to_string().contains("must be valid UTF-8"));
 }
 
 #[tokio::test]
@@ -648,7 +648,7 @@ async fn what_the_switch_has_not_taken_over_is_not_there() {
         let device = Device::start(Face::Ovsdb, Script::NeverApply).await;
         let outcome = in_vain(&device, &action).await;
         let Outcome::Unknown(Doubt::NotSeen { last, .. }) = &outcome else { panic!("{outcome:?}") };
-        assert!(last.ends_with("not yet taken over by the switch"), "{last}");
+        assert!(last.ends_with("not yet applied by the switch"), "{last}");
     }
 }
 
@@ -733,7 +733,7 @@ async fn a_program_that_is_not_there_is_a_refusal() {
     let effect = effect(&actions()[0], 7);
     let outcome = carry_out(&backend, &effect, Some(INITIATOR), &Always, Instant::now() + PATIENCE).await;
     let Outcome::Refused(Refusal::NotConfigured(why)) = outcome else { panic!("{outcome:?}") };
-    assert!(why.starts_with("start /nowhere/device: "), "{why}");
+    assert!(why.starts_with("cannot start /nowhere/device: "), "{why}");
     assert!(!format!("{backend:?}").contains("token"));
 }
 

@@ -161,17 +161,17 @@ async fn an_instance_of_which_a_part_cannot_be_moved_is_left_out_with_the_reason
         ),
         (
             |it| it.of("targets", 0)["volume_type"] = json!("fibre_channel"),
-            "is fibre_channel; only iscsi is moved",
+            "is fibre_channel; only iscsi volumes can be moved",
         ),
         (|it| it.of("targets", 0)["boot_index"] = json!(1), "its first volume has boot_index 1"),
         (
             |it| it.of("targets", 0)["volume_id"] = json!("mine"),
             "its volume target 00000006-0000-4000-8000-000000000000 cannot be",
         ),
-        (|it| it.of("targets", 0)["volume_id"] = json!(uuid(VOLUME, 1)), "another node has volume"),
+        (|it| it.of("targets", 0)["volume_id"] = json!(uuid(VOLUME, 1)), "another node also has volume"),
         (
             |it| it.0.get_mut("ports").unwrap()[1]["internal_info"] = json!({ "tenant_vif_port_id": "x" }),
-            "is no id of a port",
+            "is not a valid port id",
         ),
         (
             |it| {
@@ -283,11 +283,7 @@ async fn what_the_cloud_has_no_more_is_gone_but_what_it_cannot_tell_is_not() {
     let found = Differences::between(&after, &state);
     assert_eq!(told(&found), ["node/bm-0 gone", "instance/web-0 gone", "instance/web-1 gone"]);
     assert!(found.notes.iter().any(|note| note.about == "node/bm-2"), "{:?}", found.notes);
-    assert!(
-        found.notes.iter().any(|note| note.text.starts_with("cannot be understood: ")),
-        "{:?}",
-        found.notes
-    );
+    assert!(found.notes.iter().any(|note| note.text.starts_with("cannot be parsed: ")), "{:?}", found.notes);
 }
 
 /// `web-0` is described on bm-0, and the cloud has it on bm-2, where our mark says that we have put it.
@@ -317,7 +313,7 @@ async fn a_failover_is_no_drift_and_a_move_that_nobody_ordered_is() {
     let mut shelf = three();
     moved(&mut shelf);
     let (_, after) = surveyed(&shelf, "available").await;
-    assert!(unclear(&after, "bm-0").contains("another node has what it had"), "{after:#?}");
+    assert!(unclear(&after, "bm-0").contains("belong to another node"), "{after:#?}");
     assert_eq!(told(&Differences::between(&after, &state)), ["instance/web-0 changed node: bm-0 -> bm-2;"]);
     assert!(Differences::between(&after, &state).changes.instances.is_empty(), "no description moves it");
     // Our own record says so, too.
@@ -348,8 +344,8 @@ async fn groups_stand_for_their_nics_and_trunks_are_told() {
     assert_eq!(bundled.capabilities.lines()[3], "1 x InfiniBand NIC of 100Gbps");
     let said =
         |about: &str, text: &str| survey.notes.iter().any(|it| it.about == about && it.text.contains(text));
-    assert!(said("node/bm-2", "an InfiniBand NIC that is not counted"), "{:?}", survey.notes);
-    assert!(said("instance/web-1", "is the parent of a trunk: VLAN 20 move along"), "{:?}", survey.notes);
+    assert!(said("node/bm-2", "one InfiniBand NIC is not counted"), "{:?}", survey.notes);
+    assert!(said("instance/web-1", "a trunk: a failover also moves VLAN 20"), "{:?}", survey.notes);
 }
 
 #[tokio::test]

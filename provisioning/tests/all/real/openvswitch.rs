@@ -280,7 +280,7 @@ async fn a_switch_whose_daemon_is_dead_has_closed_nothing() {
     let deadline = Instant::now() + Duration::from_secs(1);
     let outcome = carry_out(&switch.plain(), &effect, None, &Always, deadline).await;
     let Outcome::Unknown(why) = outcome else { panic!("{outcome:?}") };
-    assert!(why.to_string().contains("not yet taken over by the switch"), "{why}");
+    assert!(why.to_string().contains("not yet applied by the switch"), "{why}");
 }
 
 async fn found(switch: &Switch, port: &str) -> Finding {
@@ -324,7 +324,7 @@ async fn without_openflow_a_parked_port_is_no_proof_and_a_blocked_one_is_not_ope
     let backend = switch.plain();
     done(carry(&backend, &close("lag1"), 5).await);
     switch.vsctl(&["set", "bridge", "sw0", "protocols=OpenFlow10"]);
-    only_asked(&switch, "p1", "does not speak OpenFlow 1.3").await;
+    only_asked(&switch, "p1", "does not support OpenFlow 1.3").await;
     switch.vsctl(&["del-controller", "sw0"]);
     only_asked(&switch, "p1", "ovs-vsctl set-controller sw0 ptcp:6653:127.").await;
     assert!(switch.forwards("p1"), "p2 carries the park VLAN");

@@ -396,7 +396,7 @@ async fn a_writer_is_cut_off_and_another_takes_over() {
     assert_eq!(late, Outcome::Refused(Refusal::TokenTooOld { ours: LogIndex(6), newest: LogIndex(8) }));
     assert_eq!(host.rights(), (vec![N2.to_owned()], vec!["n2".to_owned()]));
     let log = fs::read_to_string(host.path("ha-storage.log")).unwrap();
-    assert!(log.contains("give the right") && !log.contains("secret-of") && !log.contains(TOKEN), "{log}");
+    assert!(log.contains("grant iqn.") && !log.contains("secret-of") && !log.contains(TOKEN), "{log}");
 }
 
 /// tgt asks its access list when a login begins, and not when it ends.
@@ -557,7 +557,7 @@ async fn only_the_right_authority_and_token_will_do() {
     }
     let unknown = host.carry(&attach(), "iqn.2026-01.lab:n9", 5).await;
     let Outcome::Refused(Refusal::DeviceRefused(why)) = unknown else { panic!("{unknown:?}") };
-    assert!(why.contains("no [[initiator]]"), "{why}");
+    assert!(why.contains("not a configured [[initiator]]"), "{why}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -572,11 +572,15 @@ async fn the_daemon_ends_politely_and_says_beforehand_what_is_wrong() {
         let output = host.ha_storage().arg("check").output().unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
-    assert_eq!(checked(&host), "1 volumes, 3 initiators; tgtd answers, it has 2 targets\n");
+    assert_eq!(checked(&host), "1 volumes, 3 initiators; tgtd is running with 2 targets\n");
     host.tgtd = None;
-    assert!(checked(&host).contains("ask tgtd"), "{}", checked(&host));
+    assert!(checked(&host).contains("cannot query tgtd"), "{}", checked(&host));
     fs::set_permissions(host.path("chap-n1"), fs::Permissions::from_mode(0o644)).unwrap();
-    assert!(checked(&host).contains("chap-n1: others can use it; `chmod 600` it"), "{}", checked(&host));
+    assert!(
+        checked(&host).contains("chap-n1: other users can access the file; run `chmod 600`"),
+        "{}",
+        checked(&host)
+    );
 }
 
 #[test]
@@ -594,7 +598,7 @@ fn the_example_of_the_help_text_is_a_configuration() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_is_made_of_a_volume_that_nobody_has_and_old_ones_of_ours_go() {
     let host = Host::start_with_snapshots();
-    fs::write(host.path("v1.img@nightly"), "another's").unwrap();
+    fs::write(host.path("v1.img@nightly"), "must be unique").unwrap();
     let (mut old, mut new, mut token) = ("n1", "n2", 10);
     done(host.carry(&attach(), N1, 1).await);
     for failover in [3, 9, 12] {
@@ -634,7 +638,7 @@ async fn a_snapshot_that_fails_or_hangs_leaves_nothing_and_holds_nothing_up() {
     host.snapshots_first("[ $1 != create ] || exit 0");
     let lied = host.carry(&snapshot(3), N2, 4).await;
     assert!(
-        matches!(&lied, Outcome::Refused(Refusal::DeviceRefused(why)) if why.contains("does not list it"))
+        matches!(&lied, Outcome::Refused(Refusal::DeviceRefused(why)) if why.contains("does not list the snapshot"))
     );
     assert_eq!(host.snapshots(), [""; 0]);
     host.snapshots_first("[ $1 != create ] || { echo $$ >\"${0%/*}/pid\"; sleep 3600; }");
@@ -738,7 +742,7 @@ async fn whether_snapshots_can_be_made_is_said_beforehand() {
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     fs::write(host.path("v1.img@ha-f7"), "").unwrap();
-    assert!(checked().ends_with("snapshot_program answers, it lists 1 snapshots of ours\n"), "{}", checked());
+    assert!(checked().ends_with("works and lists 1 snapshots made by ha-storage\n"), "{}", checked());
     host.snapshots_first("echo 'no such pool' >&2; exit 1");
     assert!(checked().contains("no such pool"), "{}", checked());
     let finding = ask(&host).await;

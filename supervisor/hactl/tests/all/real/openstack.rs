@@ -88,7 +88,7 @@ async fn what_cannot_be_read_is_told_and_changes_nothing() {
         "[[provider]]\nname = \"rack\"\nkind = \"rack\"\nurl = \"http://127.0.0.1:1\"\ntoken = \"t\"\n";
     assert_eq!(apply(&daemon, rack).0, 0);
     for (args, code, why) in [
-        (&["import", "cloud", "--spares", "all"][..], 2, "\"all\" is no rule for spares"),
+        (&["import", "cloud", "--spares", "all"][..], 2, "invalid rule for spares \"all\""),
         (&["import", "rack"], 2, "is not of the kind `openstack`"),
         (&["import", "nobody"], 1, "there is no provider nobody"),
         (&["drift", "rack"], 255, "is not of the kind `openstack`"),
