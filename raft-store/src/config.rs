@@ -172,7 +172,8 @@ impl Timing {
             "election_max",
             self.election_max,
             Millis(self.election_min.0.saturating_add(self.heartbeat.0)),
-            "election times are drawn between election_min and election_max; equal ones split the vote for ever",
+            "election timeouts are random between election_min and election_max; equal timeouts \
+             split every vote",
         )?;
         at_least(
             "propose_limit",

@@ -24,14 +24,14 @@ const FLUSH_EVERY_MS: u64 = 500;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DaysError {
-    #[error("{doing} {}", path.display())]
+    #[error("cannot {doing} {}", path.display())]
     Files {
         doing: &'static str,
         path: PathBuf,
         #[source]
         source: io::Error,
     },
-    #[error("{doing} {}", path.display())]
+    #[error("cannot {doing} {}", path.display())]
     Engine {
         doing: &'static str,
         path: PathBuf,
@@ -39,9 +39,9 @@ pub enum DaysError {
         source: sled::Error,
     },
     /// The member is shutting down.
-    #[error("its days are closed")]
+    #[error("the member is shutting down")]
     Closed,
-    #[error("the search through its days stopped: {0}")]
+    #[error("the search was aborted: {0}")]
     Stopped(#[source] tokio::task::JoinError),
 }
 
@@ -116,7 +116,7 @@ impl Days {
             Err(error) => {
                 let aside = free_name(&path);
                 tracing::warn!(what = self.what, day = %day, why = error, aside = %aside.display(),
-                    "a day does not open; it is moved aside and begun anew");
+                    "cannot open one day's database; moving it aside and starting an empty one");
                 let files = |source| DaysError::Files { doing: "move aside", path: path.clone(), source };
                 std::fs::rename(&path, &aside).map_err(files)?;
                 open_sled(&path).map_err(|why| files(io::Error::other(why)))
@@ -157,8 +157,12 @@ impl Days {
     pub(crate) fn drop_day(&mut self, day: Date) -> Result<(), DaysError> {
         self.open.remove(&day);
         let path = self.path(day);
-        std::fs::remove_dir_all(&path).map_err(|source| DaysError::Files { doing: "drop", path, source })?;
-        tracing::info!(what = self.what, %day, "an old day was dropped");
+        std::fs::remove_dir_all(&path).map_err(|source| DaysError::Files {
+            doing: "delete",
+            path,
+            source,
+        })?;
+        tracing::info!(what = self.what, %day, "deleted the records of an old day");
         Ok(())
     }
 

@@ -40,7 +40,7 @@ const BATCH_MAX: usize = 1024;
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum DiskError {
-    #[error("{doing}")]
+    #[error("cannot {doing}")]
     Engine {
         doing: &'static str,
         #[source]
@@ -54,13 +54,13 @@ pub(crate) enum DiskError {
     },
     #[error("{0}")]
     Inconsistent(String),
-    #[error("encode {what}")]
+    #[error("cannot encode {what}")]
     Encode {
         what: &'static str,
         #[source]
         source: Arc<serde_json::Error>,
     },
-    #[error("an earlier write failed, and nothing is written after that: {0}")]
+    #[error("the store accepts no writes after an earlier write failed: {0}")]
     Stopped(String),
     #[error("the store is closed")]
     Closed,
@@ -179,7 +179,8 @@ impl Disk {
             Workers::Threads => {
                 let named = std::thread::Builder::new().name("raft-store".to_owned());
                 let thread = named.spawn(move || writer.run());
-                let failed = |error| DiskError::Inconsistent(format!("start the writer thread: {error}"));
+                let failed =
+                    |error| DiskError::Inconsistent(format!("cannot start the writer thread: {error}"));
                 Some(thread.map_err(failed)?)
             }
             Workers::Tasks(medium) => {
@@ -197,7 +198,7 @@ impl Disk {
         };
         let identity = disk
             .meta::<Identity>(IDENTITY)?
-            .ok_or_else(|| DiskError::Inconsistent("it does not say whose store it is".to_owned()))?;
+            .ok_or_else(|| DiskError::Inconsistent("its identity record is missing".to_owned()))?;
         disk.check()?;
         Ok((disk, identity))
     }
@@ -253,7 +254,7 @@ impl Disk {
     /// Replaces the snapshot, unless the one that is there is newer: a snapshot that was being built while the leader's was
     /// installed must not take its place, for the log may be purged up to the newer one. `data` is sealed already.
     pub(crate) async fn save_snapshot(&self, head: &SnapshotHead, data: Vec<u8>) -> Result<(), DiskError> {
-        let record = encode("the snapshot's head", head)?;
+        let record = encode("the snapshot's header", head)?;
         self.write(Write::Snapshot { last: head.last, head: record, data }).await
     }
 
@@ -273,7 +274,7 @@ impl Disk {
     ) -> Result<T, DiskError> {
         let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
         let db = db.as_ref().ok_or(DiskError::Closed)?;
-        reader(&db.begin_read().map_err(engine("begin to read"))?)
+        reader(&db.begin_read().map_err(engine("begin a read transaction"))?)
     }
 
     fn meta<T: DeserializeOwned>(&self, key: &'static str) -> Result<Option<T>, DiskError> {
@@ -367,7 +368,7 @@ impl Disk {
     pub(crate) fn snapshot(&self) -> Result<Option<(SnapshotHead, Vec<u8>)>, DiskError> {
         let Some(head) = self.snapshot_head()? else { return Ok(None) };
         let data = self.bytes(SNAPSHOT, DATA)?;
-        let missing = || DiskError::Inconsistent("a snapshot's head is there, but not its data".to_owned());
+        let missing = || DiskError::Inconsistent("the snapshot has a header but no data".to_owned());
         data.map(|data| Some((head, data))).ok_or_else(missing)
     }
 
@@ -390,7 +391,7 @@ impl Disk {
                 let found = log_entry(key.value(), value.value())?.id.index;
                 if found != expected {
                     return Err(DiskError::Inconsistent(format!(
-                        "the log has a hole: expected entry {expected}, found {found}"
+                        "the log has a gap: expected entry {expected}, found {found}"
                     )));
                 }
             }
@@ -412,14 +413,14 @@ fn log_entry(key: [u8; 8], value: &[u8]) -> Result<LogEntry, DiskError> {
     let index = u64::from_be_bytes(key);
     let entry: LogEntry = decode(value, || format!("log entry {index}"))?;
     if entry.id.index != index {
-        return Err(DiskError::Inconsistent(format!("log entry {index} says that it is {}", entry.id.index)));
+        return Err(DiskError::Inconsistent(format!("log entry {index} is labelled {}", entry.id.index)));
     }
     Ok(entry)
 }
 
 fn begin(db: &Database) -> Result<WriteTransaction, DiskError> {
-    let mut transaction = db.begin_write().map_err(engine("begin to write"))?;
-    transaction.set_durability(Durability::Immediate).map_err(engine("begin to write durably"))?;
+    let mut transaction = db.begin_write().map_err(engine("begin a write transaction"))?;
+    transaction.set_durability(Durability::Immediate).map_err(engine("make the transaction durable"))?;
     Ok(transaction)
 }
 
@@ -448,13 +449,13 @@ fn write(transaction: &WriteTransaction, write: Write) -> Result<(), DiskError> 
         }
         Write::Snapshot { last, head, data } => {
             let mut snapshot = transaction.open_table(SNAPSHOT).map_err(engine("open the snapshot"))?;
-            let there = snapshot.get(HEAD).map_err(engine("read the snapshot's head"))?;
+            let there = snapshot.get(HEAD).map_err(engine("read the snapshot's header"))?;
             let there =
-                there.map(|head| decode::<SnapshotHead>(head.value(), || "the snapshot's head".to_owned()));
+                there.map(|head| decode::<SnapshotHead>(head.value(), || "the snapshot's header".to_owned()));
             if there.transpose()?.is_some_and(|there| there.last > last) {
                 return Ok(());
             }
-            snapshot.insert(HEAD, head.as_slice()).map_err(engine("write the snapshot's head"))?;
+            snapshot.insert(HEAD, head.as_slice()).map_err(engine("write the snapshot's header"))?;
             snapshot.insert(DATA, data.as_slice()).map_err(engine("write the snapshot's data"))?;
         }
     }
@@ -508,7 +509,10 @@ impl Writer {
         if let Err(error) = &result
             && self.failed.set(error.clone()).is_ok()
         {
-            tracing::error!(error = error as &dyn std::error::Error, "write to the store; this member stops");
+            tracing::error!(
+                error = error as &dyn std::error::Error,
+                "cannot write to the store, so this member stops; check its disk and free space"
+            );
         }
         for done in done {
             // Whoever asked may have been cancelled; the write is on disk all the same.

@@ -46,7 +46,7 @@ impl TapeState {
         self.lost.fetch_add(records as u64, Relaxed);
         self.anew.store(true, Relaxed);
         if !self.failing.swap(true, Relaxed) {
-            tracing::warn!(why, "flight records are lost; a replay will see less, nothing else is affected");
+            tracing::warn!(why, "dropping flight records; only `hactl policy replay` is affected");
         }
     }
 }
@@ -73,7 +73,7 @@ impl Tape {
         let Some((queue, state)) = &self.to else { return };
         let count = records.len();
         if queue.try_send(records).is_err() {
-            state.lose(count, "the disk does not keep up");
+            state.lose(count, "the disk is too slow");
         }
     }
 
@@ -123,7 +123,8 @@ impl Flight {
         match std::thread::Builder::new().name("flight".to_owned()).spawn(run) {
             Ok(_) => (flight, Tape { to: Some((queue, state)) }),
             Err(error) => {
-                tracing::warn!(%error, "no thread for the flight record; this member runs without");
+                tracing::warn!(%error, "cannot start the flight record thread; this member keeps no flight record until \
+                     it is restarted");
                 (flight, Tape::none())
             }
         }
@@ -224,10 +225,12 @@ impl Writer {
             Ok(true) => {
                 self.state.kept.fetch_add(count as u64, Relaxed);
                 if self.state.failing.swap(false, Relaxed) {
-                    tracing::info!("flight records are kept again");
+                    tracing::info!("flight recording resumed");
                 }
             }
-            Ok(false) => self.state.lose(count, "this day alone takes flight.bytes_max"),
+            Ok(false) => self
+                .state
+                .lose(count, "today's records alone have reached flight.bytes_max; raise that limit"),
             // The member is shutting down.
             Err(DaysError::Closed) => {}
             Err(error) => self.state.lose(count, &policies::causes(&error)),

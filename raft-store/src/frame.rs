@@ -83,19 +83,19 @@ pub(crate) struct Frame {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BadFrame {
-    #[error("a frame of {found} bytes, where at most {max} are allowed")]
+    #[error("a frame of {found} bytes exceeds the limit of {max}")]
     TooLarge { found: usize, max: usize },
-    #[error("a frame of {0} bytes, too short to be one")]
+    #[error("a frame of {0} bytes is too short")]
     TooShort(usize),
-    #[error("a frame of unknown kind {0}")]
+    #[error("unknown frame kind {0}")]
     Kind(u8),
-    #[error("a {kind:?} frame whose content does not parse")]
+    #[error("cannot parse a {kind:?} frame")]
     Content {
         kind: Kind,
         #[source]
         source: serde_json::Error,
     },
-    #[error("a snapshot frame that is cut short")]
+    #[error("a snapshot frame is truncated")]
     Snapshot,
 }
 
@@ -293,7 +293,7 @@ mod tests {
         wire.push(1);
         let error = read(&mut wire.as_slice(), HELLO_BYTES_MAX).await.unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
-        assert!(error.to_string().contains("4294967295 bytes, where at most 4096"), "{error}");
+        assert!(error.to_string().contains("4294967295 bytes exceeds the limit of 4096"), "{error}");
         let huge = Frame { kind: Kind::Append, id: 1, body: vec![0; FRAME_BYTES_MAX] };
         assert!(matches!(huge.encode(), Err(BadFrame::TooLarge { .. })));
     }

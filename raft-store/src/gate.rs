@@ -22,9 +22,9 @@ pub(crate) struct Gate {
 /// Why a vote request was held back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Closed {
-    #[error("this process started a moment ago and votes in {0}")]
+    #[error("this member has just started and cannot vote for another {0}")]
     JustStarted(Millis),
-    #[error("this member's own lease as leader lasts {0} longer")]
+    #[error("this member's leader lease is valid for another {0}")]
     LeaseRuns(Millis),
 }
 

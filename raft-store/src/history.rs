@@ -73,7 +73,7 @@ pub(crate) fn open(dir: PathBuf, keep: Millis) -> (History, Recorder) {
     let started =
         std::thread::Builder::new().name("history".to_owned()).spawn(move || writer.write_all(&waiting));
     if let Err(error) = started {
-        tracing::warn!(%error, "no thread for the history; this member runs without");
+        tracing::warn!(%error, "cannot start the history thread; this member keeps no event history until it is restarted");
     }
     (history, Recorder { queue })
 }
@@ -96,7 +96,7 @@ impl Recorder {
         match self.queue.try_send(events.to_vec()) {
             Ok(()) => {}
             Err(TrySendError::Full(lost)) => {
-                tracing::warn!(lost = lost.len(), "the history's disk does not keep up; events are lost");
+                tracing::warn!(lost = lost.len(), "the disk is too slow; dropping events from the history");
             }
             Err(TrySendError::Disconnected(_)) => tracing::debug!("the history is closed"),
         }
@@ -143,7 +143,7 @@ impl History {
                 if let Err(error) = write(&mut days, number, &event) {
                     tracing::warn!(
                         error = &error as &dyn std::error::Error,
-                        "an event is lost to the history"
+                        "cannot write an event to the history; check the disk"
                     );
                 }
                 drop(days);
@@ -185,7 +185,7 @@ fn search(days: &mut Days, query: &Query, sees: impl Fn(&Event) -> bool) -> Resu
             match serde_json::from_slice::<Event>(&item.map_err(engine)?) {
                 Ok(event) if query.matches(&event) && sees(&event) => found.push(event),
                 Ok(_) => {}
-                Err(error) => tracing::warn!(%day, %error, "an event of the history does not parse"),
+                Err(error) => tracing::warn!(%day, %error, "skipping an unreadable event in the history"),
             }
         }
     }

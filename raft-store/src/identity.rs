@@ -32,9 +32,9 @@ pub(crate) struct Identity {
 /// Why a member's memory does not open. Each says what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    #[error("the member's configuration does not hold")]
+    #[error("invalid member configuration")]
     Config(#[from] crate::config::BadConfig),
-    #[error("{doing} {}", path.display())]
+    #[error("cannot {doing} {}", path.display())]
     Files {
         doing: &'static str,
         path: PathBuf,
@@ -64,20 +64,20 @@ pub enum OpenError {
         found_member: MemberId,
         found_cluster: String,
     },
-    #[error("listen for other members on {address}")]
+    #[error("cannot listen for other members on {address}")]
     Listen {
         address: std::net::SocketAddr,
         #[source]
         source: io::Error,
     },
-    #[error("start the Raft core: {0}")]
+    #[error("cannot start the Raft core: {0}")]
     Core(String),
 }
 
 fn way_out(me: MemberId) -> String {
     format!(
-        "It must not start empty under the same id, because its vote is lost: run `hactl member remove {me}` at \
-         another member, delete the directory, and join again under a new id"
+        "It must not start empty under the same id, because it could vote twice: run `hactl member \
+         remove {me}` on another member, delete the directory, and join again under a new id"
     )
 }
 
@@ -121,10 +121,10 @@ pub(crate) fn open(dir: &Path, member: MemberId, cluster: &str) -> Result<Home, 
         let path = path.to_owned();
         move |source| OpenError::Files { doing, path, source }
     };
-    std::fs::create_dir_all(dir).map_err(files("make", dir))?;
+    std::fs::create_dir_all(dir).map_err(files("create", dir))?;
     let lock = lock(dir)?;
     let (store, marker) = (dir.join(STORE), dir.join(MARKER));
-    let exists = |path: &Path| path.try_exists().map_err(files("look for", path));
+    let exists = |path: &Path| path.try_exists().map_err(files("access", path));
     match (exists(&store)?, exists(&marker)?) {
         (false, true) => return Err(OpenError::Missing { path: store, me: member }),
         (false, false) => {
@@ -156,7 +156,7 @@ pub(crate) fn open(dir: &Path, member: MemberId, cluster: &str) -> Result<Home, 
 /// The same on a medium, whose owner vouches that it never was another member's and is empty only the first time.
 pub(crate) fn open_on(medium: &Arc<dyn Medium>, member: MemberId, cluster: &str) -> Result<Home, OpenError> {
     let damaged = |error: DiskError| damaged(Path::new("the medium"), member, &error);
-    let unread = |error| DiskError::Inconsistent(format!("look for the store: {error}"));
+    let unread = |error| DiskError::Inconsistent(format!("cannot access the store: {error}"));
     if medium.is_empty().map_err(unread).map_err(damaged)? {
         let identity = Identity { member, cluster: cluster.to_owned(), store: rand::random() };
         Disk::create_on(medium, &identity).map_err(damaged)?;
@@ -176,7 +176,7 @@ pub(crate) struct DirLock(pub(crate) File);
 impl Drop for DirLock {
     fn drop(&mut self) {
         if let Err(error) = self.0.unlock() {
-            tracing::warn!(%error, "unlock the store's directory");
+            tracing::warn!(%error, "cannot unlock the store's directory");
         }
     }
 }
@@ -203,7 +203,7 @@ fn create(dir: &Path, identity: &Identity) -> Result<(), OpenError> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(files("remove")(error)),
         Ok(()) | Err(_) => {}
     }
-    let failed = |error: DiskError| files("make")(io::Error::other(causes(&error)));
+    let failed = |error: DiskError| files("create")(io::Error::other(causes(&error)));
     Disk::create(&new, identity).map_err(failed)?;
     std::fs::rename(&new, dir.join(STORE)).map_err(files("rename"))?;
     File::open(dir).and_then(|dir| dir.sync_all()).map_err(files("sync the directory of"))

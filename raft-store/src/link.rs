@@ -34,11 +34,11 @@ pub(crate) enum CallError {
     Lost { peer: MemberId },
     #[error("{peer} did not answer in {limit}")]
     TimedOut { peer: MemberId, limit: Millis },
-    #[error("{peer} did not do it: {why}")]
+    #[error("the request to {peer} failed: {why}")]
     Failed { peer: MemberId, why: String },
-    #[error("more than {QUEUE_MAX} calls wait for {peer}")]
+    #[error("more than {QUEUE_MAX} requests are queued for {peer}")]
     Busy { peer: MemberId },
-    #[error("talk to {peer}")]
+    #[error("cannot communicate with {peer}")]
     Frame {
         peer: MemberId,
         #[source]
@@ -107,7 +107,7 @@ impl Link {
             | Kind::Snapshot
             | Kind::Campaign
             | Kind::Message => {
-                Err(CallError::Failed { peer, why: format!("its answer was a {:?}", frame.kind) })
+                Err(CallError::Failed { peer, why: format!("unexpected {:?} frame in response", frame.kind) })
             }
         }
     }
@@ -133,7 +133,7 @@ async fn run(route: Route, mut jobs: mpsc::Receiver<Job>) {
     let mut pause = PAUSE.0;
     let mut reachable = true;
     while let Some(first) = jobs.recv().await {
-        let slow = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "no answer to the connection attempt");
+        let slow = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "connection timed out");
         match timeout(route.connect_limit, connect(&route)).await.map_err(slow).flatten() {
             Ok(stream) => {
                 if !reachable {
@@ -178,7 +178,7 @@ pub(crate) async fn connect(route: &Route) -> io::Result<Box<dyn Stream>> {
     let answer = frame::read(&mut stream, HELLO_BYTES_MAX).await?;
     if answer.kind != Kind::Welcome {
         let refusal = answer.parse::<Refusal>().map_err(io::Error::other)?;
-        return Err(io::Error::other(format!("it refused us: {}", refusal.why)));
+        return Err(io::Error::other(format!("it rejected this member: {}", refusal.why)));
     }
     let welcome = answer.parse::<Welcome>().map_err(io::Error::other)?;
     route.acquaintances.meet(route.peer, welcome.store, welcome.level).await.map_err(io::Error::other)?;

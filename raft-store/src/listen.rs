@@ -55,31 +55,31 @@ pub(crate) struct Service {
 enum Refused {
     #[error("the first frame must be a hello, not a {0:?}")]
     NoHello(Kind),
-    #[error("this member speaks protocol {PROTOCOL}, the peer {0}")]
+    #[error("this member uses protocol {PROTOCOL}, but the peer uses {0}")]
     Protocol(u32),
     #[error("this member belongs to cluster {ours:?}, the peer to {theirs:?}")]
     Cluster { ours: String, theirs: String },
-    #[error("the peer's certificate is not that of {0}: it lacks the name member-{n}", n = .0.0)]
+    #[error("the peer's certificate is not valid for {0}: it lacks the name member-{n}", n = .0.0)]
     Certificate(MemberId),
     #[error(transparent)]
     Stranger(#[from] crate::peers::Stranger),
     #[error("a {0:?} is not a request")]
     NotARequest(Kind),
-    #[error("{0} speaks for another member")]
+    #[error("{0} sent a request under another member's id")]
     NotItself(MemberId),
     #[error(transparent)]
     Frame(#[from] crate::frame::BadFrame),
-    #[error("not now: {0}")]
+    #[error("vote refused: {0}")]
     Closed(#[from] crate::gate::Closed),
-    #[error("a piece of a snapshot at offset {found}, expected {expected}")]
+    #[error("received a snapshot chunk at offset {found}, expected {expected}")]
     Piece { expected: u64, found: u64 },
-    #[error("a snapshot of more than {SNAPSHOT_BYTES_MAX} bytes")]
+    #[error("the snapshot is larger than {SNAPSHOT_BYTES_MAX} bytes")]
     Snapshot,
-    #[error("the leadership that would be handed over is not the newest")]
+    #[error("the leadership transfer comes from a former leader")]
     OldLeader,
-    #[error("this member heard its leader {0:?} ago and has promised not to campaign yet")]
+    #[error("this member cannot start an election yet: its last contact with the leader was only {0:?} ago")]
     Promised(Duration),
-    #[error("the Raft core: {0}")]
+    #[error("Raft core error: {0}")]
     Core(String),
 }
 
@@ -96,7 +96,7 @@ pub(crate) async fn accept(door: Box<dyn Door>, service: Arc<Service>) {
         let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
         match door.accept().await {
             Err(error) => {
-                tracing::warn!(%error, "accept a member's connection");
+                tracing::warn!(%error, "cannot accept a member's connection; retrying");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
             Ok(knock) => {
@@ -109,7 +109,7 @@ pub(crate) async fn accept(door: Box<dyn Door>, service: Arc<Service>) {
                             tracing::debug!(address, %error, "connection ended");
                         }
                         Err(error) => {
-                            tracing::warn!(address, why = causes(&error), "a connection was refused");
+                            tracing::warn!(address, why = causes(&error), "rejected an incoming connection");
                         }
                     }
                     drop(place);
@@ -126,7 +126,7 @@ fn is_goodbye(error: &io::Error) -> bool {
 }
 
 async fn connection(service: &Service, knock: Knock) -> io::Result<()> {
-    let late = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "no hello in time");
+    let late = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out");
     let welcomed = timeout(HANDSHAKE_LIMIT, handshake(service, knock)).await.map_err(late)??;
     let (mut stream, hello) = welcomed;
     let mut session = Session { service, peer: hello.member, receiving: Vec::new() };
@@ -200,7 +200,7 @@ impl Session<'_> {
         let from = MemberId(self.peer);
         let metrics = self.service.raft.server_metrics();
         if metrics.borrow().membership_config.membership().get_node(&self.peer).is_none() {
-            tracing::debug!(peer = %from, "a message of somebody who is no member was dropped");
+            tracing::debug!(peer = %from, "dropped a message from a non-member");
             return;
         }
         if self.service.inbox.put(from, bytes) {

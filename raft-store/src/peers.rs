@@ -23,15 +23,15 @@ pub(crate) const SNAPSHOT_CALL_LIMIT: Duration = Duration::from_secs(10);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Stranger {
     #[error(
-        "{member} comes with another store ({found:016x}, known is {known:016x}): it lost its memory, so it lost its \
-         vote; run `hactl member remove {member}` and let it join again under a new id"
+        "{member} has a different store ({found:016x}, expected {known:016x}): it lost its data and \
+         could vote twice; run `hactl member remove {member}` and join it again under a new id"
     )]
     OtherStore { member: MemberId, known: u64, found: u64 },
     #[error(
         "{member} supports cluster level {supports}, but the cluster is at level {level}; upgrade ha-supervisord on {member}"
     )]
     TooOld { member: MemberId, supports: Level, level: Level },
-    #[error("remember the store of {member}")]
+    #[error("cannot record the store id of {member}")]
     Disk {
         member: MemberId,
         #[source]

@@ -19,13 +19,13 @@ const HEAD_BYTES: usize = 5;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BadRecord {
-    #[error("it has {0} bytes, fewer than a record's head")]
+    #[error("it has {0} bytes, fewer than a record header")]
     Short(usize),
-    #[error("it was written in version {0}; this program knows versions up to {VERSION_RAISED}")]
+    #[error("it was written in version {0}; this program supports versions up to {VERSION_RAISED}")]
     Version(u8),
-    #[error("its checksum is {found:08x}, but {stored:08x} was stored with it")]
+    #[error("its checksum is {found:08x}, expected {stored:08x}")]
     Checksum { stored: u32, found: u32 },
-    #[error("its content does not parse")]
+    #[error("its content cannot be parsed")]
     Content(#[source] serde_json::Error),
 }
 

@@ -93,7 +93,7 @@ pub enum ProposeError {
         /// Members that are not known to support it. None: the level is about to be raised.
         behind: Vec<MemberId>,
     },
-    #[error("this member's memory is dead: {0}")]
+    #[error("this member's store has failed: {0}")]
     Fatal(String),
 }
 
@@ -101,24 +101,24 @@ pub enum ProposeError {
 pub enum BarrierError {
     #[error("this member is not the leader{}", says(leader.as_ref()))]
     NotLeader { leader: Option<Member> },
-    #[error("too few members confirm that this member leads: {why}")]
+    #[error("no quorum confirms this member as leader: {why}")]
     NoQuorum { why: String },
-    #[error("this member's memory is dead: {0}")]
+    #[error("this member's store has failed: {0}")]
     Fatal(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
-    #[error("this is {me}, so it cannot begin a cluster as {given}")]
+    #[error("this is {me}, so it cannot create a cluster as {given}")]
     NotMe { me: MemberId, given: MemberId },
-    #[error("this member is part of a cluster already")]
+    #[error("this member is already part of a cluster")]
     NotEmpty,
-    #[error("this member's memory is dead: {0}")]
+    #[error("this member's store has failed: {0}")]
     Fatal(String),
 }
 
 fn says(leader: Option<&Member>) -> String {
-    leader.map_or_else(String::new, |leader| format!("; {} is, at {}", leader.id, leader.api))
+    leader.map_or_else(String::new, |leader| format!("; the leader is {}, at {}", leader.id, leader.api))
 }
 
 /// The memory of one member. Cheap to clone; all clones are the same memory.
@@ -324,7 +324,7 @@ impl Store {
         let written = tokio::time::timeout(Duration::from_millis(limit.0), written).await.map_err(late)?;
         let written = written.map_err(|error| match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => {
-                unknown("leadership was lost meanwhile".to_owned())
+                unknown("leadership was lost during the request".to_owned())
             }
             RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => unknown(causes(&error)),
             RaftError::Fatal(fatal) => ProposeError::Fatal(causes(&fatal)),
@@ -496,7 +496,7 @@ impl Store {
     pub(crate) fn dead(&self) -> Option<String> {
         let metrics = self.inner.raft.metrics();
         let stopped = metrics.borrow().running_state.as_ref().err().map(|fatal| causes(fatal));
-        let panicked = metrics.has_changed().is_err().then(|| "the Raft core ended".to_owned());
+        let panicked = metrics.has_changed().is_err().then(|| "the Raft core stopped".to_owned());
         stopped.or(panicked)
     }
 }
@@ -575,7 +575,7 @@ async fn watch(
             drop(events.send(StoreEvent::Leader { term_leader: leader.0, me: leader.1 }));
         }
         peers.keep(|id| membership.membership().get_node(&id).is_some());
-        let ended = metrics.changed().await.is_err().then(|| "the Raft core ended".to_owned());
+        let ended = metrics.changed().await.is_err().then(|| "the Raft core stopped".to_owned());
         if let Some(why) = stopped.or(ended) {
             if !closing.load(Ordering::SeqCst) {
                 drop(events.send(StoreEvent::Fatal(why)));
@@ -587,8 +587,8 @@ async fn watch(
 /// Why a leader's Raft core ended that was deposed while it began to send a snapshot: openraft 0.9.25 (`raft_core.rs`,
 /// `Command::Replicate`) takes the end of a replication task that has just seen a newer vote for a failed disk. The process
 /// ends and is started again; it would have become a follower.
-pub const DEPOSED_MEANWHILE: &str = "another member took the lead while this one began to send a snapshot, and openraft \
-     ended instead of following it; nothing is wrong with the disk";
+pub const DEPOSED_MEANWHILE: &str = "another member became leader while this one was starting to send a snapshot, and openraft \
+     stopped instead of following it; nothing is wrong with the disk";
 
 fn said_plainly(fatal: String) -> String {
     if fatal.contains("replication channel closed") { DEPOSED_MEANWHILE.to_owned() } else { fatal }

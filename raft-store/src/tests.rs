@@ -229,7 +229,7 @@ async fn damage_is_found_at_opening_and_named() {
         transaction.open_table(LOG).unwrap().remove(1_u64.to_be_bytes()).unwrap();
     };
     let text = damage(hole).await;
-    assert!(text.contains("the log has a hole: expected entry 1, found 2"), "{text}");
+    assert!(text.contains("the log has a gap: expected entry 1, found 2"), "{text}");
 
     let newer = |transaction: &redb::WriteTransaction| {
         transaction.open_table(META).unwrap().insert("vote", [9_u8; 8].as_slice()).unwrap();

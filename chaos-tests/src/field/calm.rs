@@ -193,7 +193,8 @@ pub(super) fn calm() -> Facts {
             ending: Ending::GaveUp,
             status: "exit status: 1".to_owned(),
             last_words: vec![
-                "2026-01-02T03:04:05Z ERROR raft_store: write to the store; this member stops".to_owned(),
+                "2026-01-02T03:04:05Z ERROR raft_store: cannot write to the store, so this member stops"
+                    .to_owned(),
                 "ha-supervisord: this member had to stop: the store failed".to_owned(),
             ],
         }],

@@ -14,7 +14,7 @@ use std::time::Duration;
 /// Acknowledged orders by which a cluster shows that it works.
 const ORDERS: usize = 10;
 /// What a member says of one that comes back with an empty store.
-const REFUSED: &str = "comes with another store";
+const REFUSED: &str = "has a different store";
 /// How long nobody may lead: several elections.
 const WITHOUT_QUORUM: Duration = Duration::from_secs(5);
 

@@ -71,13 +71,13 @@ async fn a_hello_that_does_not_fit_is_refused_with_the_reason() {
     let why = refused(&cluster, "member-9", &with(hello(), "cluster", json!("rack-8"))).await;
     assert!(why.contains("\"rack-7\"") && why.contains("\"rack-8\""), "{why}");
     let why = refused(&cluster, "member-9", &with(hello(), "protocol", json!(2))).await;
-    assert_eq!(why, "this member speaks protocol 1, the peer 2");
+    assert_eq!(why, "this member uses protocol 1, but the peer uses 2");
     let why = refused(&cluster, "member-8", &hello()).await;
-    assert!(why.contains("not that of m9"), "{why}");
+    assert!(why.contains("not valid for m9"), "{why}");
     let why = refused(&cluster, "hactl", &hello()).await;
-    assert!(why.contains("not that of m9"), "{why}");
+    assert!(why.contains("not valid for m9"), "{why}");
     let why = refused(&cluster, "member-9", &json!({"protocol": 1})).await;
-    assert!(why.contains("does not parse"), "{why}");
+    assert!(why.contains("cannot parse"), "{why}");
     cluster.propose("unharmed").await;
 }
 
@@ -160,13 +160,13 @@ async fn a_known_member_that_sends_garbage_harms_nobody() {
     // Calls that do not parse, are no calls, or speak for somebody else.
     let mut stream = welcomed().await;
     let (kind, body) = send(&mut stream, APPEND, &json!({"vote": "me"})).await.unwrap();
-    assert!(kind == FAILED && body["why"].as_str().unwrap().contains("does not parse"), "{body}");
+    assert!(kind == FAILED && body["why"].as_str().unwrap().contains("cannot parse"), "{body}");
     let (kind, body) = send(&mut stream, WELCOME, &json!({})).await.unwrap();
     assert!(kind == FAILED && body["why"].as_str().unwrap().contains("not a request"), "{body}");
     let vote = json!({"term": 99, "member": 2, "committed": true});
     let append = json!({"vote": vote, "previous": null, "entries": [], "committed": null});
     let (kind, body) = send(&mut stream, APPEND, &append).await.unwrap();
-    assert!(kind == FAILED && body["why"] == "m9 speaks for another member", "{body}");
+    assert!(kind == FAILED && body["why"] == "m9 sent a request under another member's id", "{body}");
     until("nobody took it for a leader", || cluster.node(1).store.is_leader()).await;
     cluster.propose("unharmed").await;
 }
@@ -190,14 +190,14 @@ async fn votes_are_refused_after_a_start_and_while_a_lease_runs() {
     let ballot = json!({"vote": vote, "last": last});
 
     let (kind, body) = send(&mut stream, VOTE, &ballot).await.unwrap();
-    assert!(kind == FAILED && body["why"].as_str().unwrap().contains("started a moment ago"), "{body}");
+    assert!(kind == FAILED && body["why"].as_str().unwrap().contains("has just started"), "{body}");
     // It goes on to lead, and hands out leases while the candidate asks again and again.
     let deadline = Instant::now() + common::PATIENCE;
     loop {
         let lease = cluster.node(1).store.lease_end();
         let (kind, body) = send(&mut stream, VOTE, &ballot).await.unwrap();
         assert_eq!(kind, FAILED, "no vote was given: {body}");
-        if body["why"].as_str().unwrap().contains("own lease as leader lasts") {
+        if body["why"].as_str().unwrap().contains("leader lease is valid") {
             assert!(lease.is_some());
             break;
         }
@@ -228,7 +228,7 @@ async fn a_late_request_to_campaign_does_not_break_the_promise_to_the_leader() {
         let vote = json!({"term": term, "member": leader.id, "committed": true});
         let (kind, body) = send(&mut stream, CAMPAIGN, &json!({ "vote": vote })).await.unwrap();
         assert_eq!(kind, FAILED, "{body}");
-        promised += u32::from(body["why"].as_str().unwrap().contains("promised not to campaign"));
+        promised += u32::from(body["why"].as_str().unwrap().contains("cannot start an election"));
     }
     assert_eq!(promised, 1, "the right term is among them");
     assert_eq!(cluster.leader().await.id, leader.id);
