@@ -1,5 +1,5 @@
-# Alert rules for Prometheus. Every member tells the same of the cluster, so the rules take the maximum over members; what
-# only the leader knows is absent at the others. `hactl status` and `hactl explain NAME` say what to do.
+# Alert rules for Prometheus. All members report the same cluster state, so the rules take the maximum over members.
+# Some metrics come only from the leader. `hactl status` and `hactl explain NAME` say what to do.
 # Tested by docs/alerts_test.yml: `promtool test rules docs/alerts_test.yml`.
 groups:
   - name: failover-supervisor
@@ -10,35 +10,35 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No member sees a leader, so nothing fails over.
-          action: "`hactl member list` shows who is missing; a majority of the voters must run and reach each other."
+          action: "`hactl member list` shows which are down; a majority of the voters must be running and able to reach each other."
       - alert: HaFailoverStuck
         expr: max(ha_failover_stuck) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} failovers are stuck."
-          action: "`hactl failover list`, then `hactl explain ID`: it names the proof that is missing."
+          action: "Run `hactl failover list`, then `hactl explain ID` to see which step is blocked."
       - alert: HaFailedNodeNotActedOn
         expr: max by (node, reason) (ha_node_withheld{reason!="unclean"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.node }} has failed and is not acted on: {{ $labels.reason }}."
-          action: "`hactl explain {{ $labels.node }}` says what it waits for."
+          summary: "{{ $labels.node }} has failed, but its failover is blocked: {{ $labels.reason }}."
+          action: "`hactl explain {{ $labels.node }}` shows what it is waiting for."
       - alert: HaDisarmed
         expr: max(ha_armed) == 0
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: The cluster has been disarmed for an hour; it watches and does not act.
-          action: "`hactl status` says by whom and why; `hactl arm --reason ...` arms it."
+          summary: The cluster has been disarmed for an hour; automatic failover is off.
+          action: "`hactl status` shows who disarmed it and why. Arm it with `hactl arm --reason TEXT`."
       - alert: HaInstanceUncovered
         expr: max(ha_instances_uncovered) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} instances would not come back by themselves if their node were lost."
-          action: "`hactl coverage` says what each spare misses."
+          summary: "{{ $value }} instances would not fail over automatically if their node failed."
+          action: "`hactl coverage` shows the reason for each instance."
       - alert: HaNodeUnfenceable
         expr: max by (node, fault) (ha_node_fence_fault{impact="unfenceable"}) > 0
         for: 5m
@@ -58,7 +58,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.node }} is silent, and the members reach no verdict: {{ $labels.reason }}."
+          summary: "{{ $labels.node }} is silent, and the members cannot decide whether it has failed: {{ $labels.reason }}."
           action: "`hactl explain {{ $labels.node }}` says why."
       - alert: HaSpareDrillFailed
         expr: max by (node) (ha_spare_drill_failed) > 0
@@ -72,49 +72,49 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} {{ $labels.kind }} checks failed: {{ $labels.finding }}."
-          action: "`hactl coverage` names each and what its provider says."
+          action: "`hactl coverage` lists each one with its provider's error."
       - alert: HaLossUncovered
         expr: max by (kind) (ha_losses_uncovered) > 0
         for: 1h
         labels: {severity: info}
         annotations:
-          summary: "The loss of {{ $value }} failure domains of the kind {{ $labels.kind }} is not covered."
-          action: "`hactl coverage --losing {{ $labels.kind }}/NAME` shows who would be left."
+          summary: "Losing any of {{ $value }} failure domains of kind {{ $labels.kind }} would cause an outage."
+          action: "`hactl coverage --losing {{ $labels.kind }}/NAME` shows which instances would have no spare."
       - alert: HaHardwareNotAsDeclared
         expr: max by (node) (ha_node_mismatch) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} has less hardware than is declared, and is no spare."
+          summary: "{{ $labels.node }} has less hardware than the inventory declares, so it cannot serve as a spare."
           action: "`hactl node show {{ $labels.node }}` says what is missing."
       # Members export this counter at 0 for every node; increase() would miss a series that begins at 1.
       - alert: HaQuarantinedNodeOn
         expr: max by (node) (increase(ha_quarantine_power_off_total[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} is quarantined and was found to be on; it is switched off again."
-          action: "Somebody switched it on, or its BMC answers again: `hactl events --about node/{{ $labels.node }}`."
+          summary: "{{ $labels.node }} is quarantined but was found powered on; the cluster is powering it off again."
+          action: "Someone powered it on, or its BMC is reachable again. See `hactl events --about node/{{ $labels.node }}`."
       - alert: HaNodeUnclean
         expr: max by (node) (ha_node_withheld{reason="unclean"}) > 0
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.node }} was released, and its cloud could not clean it; it stays quarantined."
+          summary: "{{ $labels.node }} was released, but its cloud could not clean it; it stays quarantined."
           action: "`hactl node show {{ $labels.node }}` says why. Fix that and run `hactl node release {{ $labels.node }}` again."
       - alert: HaProviderDrift
         expr: max by (provider) (ha_provider_drift) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} objects differ from {{ $labels.provider }} or are gone; a failover would go by the description."
-          action: "`hactl openstack drift {{ $labels.provider }}` shows both sides; `hactl openstack import` takes one over."
+          summary: "{{ $value }} objects differ from {{ $labels.provider }} or are gone; a failover would use the outdated inventory."
+          action: "`hactl openstack drift {{ $labels.provider }}` shows the differences; `hactl openstack import` updates the inventory."
       - alert: HaMemberBehind
         expr: max by (member) (ha_raft_behind_entries) > 1000
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.member }} is {{ $value }} entries behind the leader."
-          action: "Look at its disk and its network; `hactl member list -o wide` says whether the cluster could lose another."
+          action: "Check its disk and network; `hactl member list -o wide` shows whether the quorum would survive another failure."
       - alert: HaMemberDown
         expr: max by (member) (ha_member_up) == 0
         for: 1m
@@ -140,7 +140,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "Heartbeats of {{ $labels.node }} do not reach {{ $value }} of the members."
+          summary: "Heartbeats from {{ $labels.node }} do not reach {{ $value }} of the members."
           action: "`hactl explain {{ $labels.node }}` shows which. Check the agent's service, key and list of members."
       - alert: HaNodeDegraded
         expr: max by (node) (ha_node_verdict{verdict="gray"}) and on (node) ha_node_state{state="active"} unless on (node) ha_node_maintenance
@@ -159,5 +159,5 @@ groups:
         expr: max by (instance) (increase(ha_webhook_notices_total{result="lost"}[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} could not deliver notices to its webhook."
-          action: "Run `ha-supervisord webhook test` on it. The notices are in its journal."
+          summary: "{{ $labels.instance }} could not deliver notifications to its webhook."
+          action: "Run `ha-supervisord webhook test` on it. The notifications are in its journal."

@@ -53,85 +53,85 @@ tests:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: No member sees a leader, so nothing fails over.
-              action: "`hactl member list` shows who is missing; a majority of the voters must run and reach each other."
+              action: "`hactl member list` shows which are down; a majority of the voters must be running and able to reach each other."
       - eval_time: 5m
         alertname: HaFailoverStuck
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
               summary: 1 failovers are stuck.
-              action: "`hactl failover list`, then `hactl explain ID`: it names the proof that is missing."
+              action: "Run `hactl failover list`, then `hactl explain ID` to see which step is blocked."
       - eval_time: 5m
         alertname: HaFailedNodeNotActedOn
         exp_alerts:
           - exp_labels: {severity: critical, node: n7, reason: no_fitting_spare}
             exp_annotations:
-              summary: "n7 has failed and is not acted on: no_fitting_spare."
-              action: "`hactl explain n7` says what it waits for."
+              summary: "n7 has failed, but its failover is blocked: no_fitting_spare."
+              action: "`hactl explain n7` shows what it is waiting for."
       - {eval_time: 30m, alertname: HaDisarmed, exp_alerts: []}
       - eval_time: 90m
         alertname: HaDisarmed
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: The cluster has been disarmed for an hour; it watches and does not act.
-              action: "`hactl status` says by whom and why; `hactl arm --reason ...` arms it."
+              summary: The cluster has been disarmed for an hour; automatic failover is off.
+              action: "`hactl status` shows who disarmed it and why. Arm it with `hactl arm --reason TEXT`."
       - eval_time: 10m
         alertname: HaInstanceUncovered
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations:
-              summary: 2 instances would not come back by themselves if their node were lost.
-              action: "`hactl coverage` says what each spare misses."
+              summary: 2 instances would not fail over automatically if their node failed.
+              action: "`hactl coverage` shows the reason for each instance."
       - eval_time: 20m
         alertname: HaCheckFailed
         exp_alerts:
           - exp_labels: {severity: warning, kind: port, finding: absent}
             exp_annotations:
               summary: "2 port checks failed: absent."
-              action: "`hactl coverage` names each and what its provider says."
+              action: "`hactl coverage` lists each one with its provider's error."
       - eval_time: 90m
         alertname: HaLossUncovered
         exp_alerts:
           - exp_labels: {severity: info, kind: rack}
             exp_annotations:
-              summary: The loss of 3 failure domains of the kind rack is not covered.
-              action: "`hactl coverage --losing rack/NAME` shows who would be left."
+              summary: The loss of 3 failure domains of kind rack would cause an outage.
+              action: "`hactl coverage --losing rack/NAME` shows which instances would have no spare."
       - eval_time: 15m
         alertname: HaHardwareNotAsDeclared
         exp_alerts:
           - exp_labels: {severity: warning, node: n3}
             exp_annotations:
-              summary: n3 has less hardware than is declared, and is no spare.
+              summary: n3 has less hardware than the inventory declares, so it cannot serve as a spare.
               action: "`hactl node show n3` says what is missing."
       - eval_time: 10m
         alertname: HaQuarantinedNodeOn
         exp_alerts:
           - exp_labels: {severity: warning, node: n4}
             exp_annotations:
-              summary: n4 is quarantined and was found to be on; it is switched off again.
-              action: "Somebody switched it on, or its BMC answers again: `hactl events --about node/n4`."
+              summary: n4 is quarantined but was found powered on; the cluster is powering it off again.
+              action: "Someone powered it on, or its BMC is reachable again. See `hactl events --about node/n4`."
       - eval_time: 10m
         alertname: HaNodeUnclean
         exp_alerts:
           - exp_labels: {severity: warning, node: n5}
             exp_annotations:
-              summary: n5 was released, and its cloud could not clean it; it stays quarantined.
+              summary: n5 was released, but its cloud could not clean it; it stays quarantined.
               action: "`hactl node show n5` says why. Fix that and run `hactl node release n5` again."
       - eval_time: 20m
         alertname: HaProviderDrift
         exp_alerts:
           - exp_labels: {severity: warning, provider: cloud}
             exp_annotations:
-              summary: "2 objects differ from cloud or are gone; a failover would go by the description."
-              action: "`hactl openstack drift cloud` shows both sides; `hactl openstack import` takes one over."
+              summary: "2 objects differ from cloud or are gone; a failover would use the outdated inventory."
+              action: "`hactl openstack drift cloud` shows the differences; `hactl openstack import` updates the inventory."
       - eval_time: 5m
         alertname: HaMemberBehind
         exp_alerts:
           - exp_labels: {severity: warning, member: "2"}
             exp_annotations:
               summary: Member 2 is 5000 entries behind the leader.
-              action: "Look at its disk and its network; `hactl member list -o wide` says whether the cluster could lose another."
+              action: "Check its disk and network; `hactl member list -o wide` shows whether the quorum would survive another failure."
   # Fence checks. The BMC of n3 only restarts; the leader changes while n1 stays unfenceable.
   - interval: 15s
     input_series:
@@ -176,7 +176,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, node: n1, reason: cannot_probe}
             exp_annotations:
-              summary: "n1 is silent, and the members reach no verdict: cannot_probe."
+              summary: "n1 is silent, and the members cannot decide whether it has failed: cannot_probe."
               action: "`hactl explain n1` says why."
   # Member 2 only restarts.
   - interval: 1m
@@ -234,7 +234,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, node: "n1"}
             exp_annotations:
-              summary: "Heartbeats of n1 do not reach 1 of the members."
+              summary: "Heartbeats from n1 do not reach 1 of the members."
               action: "`hactl explain n1` shows which. Check the agent's service, key and list of members."
   # n2 runs nothing.
   - interval: 1m
@@ -275,8 +275,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: "m1"}
             exp_annotations:
-              summary: "m1 could not deliver notices to its webhook."
-              action: "Run `ha-supervisord webhook test` on it. The notices are in its journal."
+              summary: "m1 could not deliver notifications to its webhook."
+              action: "Run `ha-supervisord webhook test` on it. The notifications are in its journal."
   # A BMC does not answer.
   - interval: 1m
     input_series:

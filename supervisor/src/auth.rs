@@ -67,13 +67,13 @@ pub enum Reach {
 
 #[derive(Debug, thiserror::Error)]
 pub enum AuthError {
-    #[error("use the tokens file")]
+    #[error("cannot use the tokens file")]
     File(#[source] FileError),
-    #[error("read the tokens file")]
+    #[error("cannot read the tokens file")]
     Document(#[source] DocumentError),
     #[error("{file}: {why}")]
     Value { file: String, why: String },
-    #[error("draw a token from the operating system")]
+    #[error("cannot get random bytes for a token")]
     Random(#[source] rand::rand_core::OsError),
 }
 
@@ -199,7 +199,9 @@ pub fn create_token(
     let text = if path.exists() { files::read_text(path).map_err(AuthError::File)? } else { String::new() };
     let read: TokenFile = document::read(&file, &text).map_err(AuthError::Document)?;
     if read.token.iter().any(|token| token.name == name) {
-        return Err(wrong(format!("there is a token {name:?} already; delete its entry to take it back")));
+        return Err(wrong(format!(
+            "token {name:?} already exists; choose another name, or delete its entry to revoke it"
+        )));
     }
     if read.token.len() >= TOKENS_MAX {
         return Err(wrong(format!("at most {TOKENS_MAX} tokens are allowed")));
@@ -274,7 +276,7 @@ mod tests {
         let path = dir.path().join("tokens.toml");
         create_token(&path, "ci", Role::Reader, Wall(0)).unwrap();
         let again = create_token(&path, "ci", Role::Operator, Wall(0)).unwrap_err();
-        assert!(again.to_string().contains("there is a token \"ci\" already"));
+        assert!(again.to_string().contains("token \"ci\" already exists"));
         assert!(create_token(&path, "C I", Role::Reader, Wall(0)).is_err());
     }
 }

@@ -19,7 +19,7 @@ pub fn mono() -> Mono {
             let (seconds, nanos) = (u64::try_from(time.tv_sec()), u64::try_from(time.tv_nsec()));
             Mono(seconds.unwrap_or(0).saturating_mul(1000).saturating_add(nanos.unwrap_or(0) / 1_000_000))
         }
-        Err(error) => panic!("read CLOCK_BOOTTIME: {error}"),
+        Err(error) => panic!("cannot read CLOCK_BOOTTIME: {error}"),
     }
 }
 

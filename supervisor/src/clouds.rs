@@ -28,7 +28,7 @@ impl Clouds {
     /// [`Refusal::NotConfigured`] if it is no cloud, or its description cannot be used.
     pub fn cloud(&self, provider: &Provider) -> Result<Cloud, Refusal> {
         let ProviderKind::Openstack { cloud: access, secret, .. } = &provider.kind else {
-            let why = format!("provider {} is not of the kind `openstack`", provider.name);
+            let why = format!("provider {} is not of kind `openstack`", provider.name);
             return Err(Refusal::NotConfigured(why));
         };
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,9 +13,9 @@ use std::path::{Path, PathBuf};
 
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
-    #[error("read the configuration of this member")]
+    #[error("cannot read this member's configuration")]
     File(#[source] FileError),
-    #[error("read the configuration of this member")]
+    #[error("cannot read this member's configuration")]
     Document(#[source] DocumentError),
     #[error("{file}: {key}: {why}")]
     Value {
@@ -299,7 +299,7 @@ impl Config {
         must(
             (1..=63).contains(&self.cluster.name.chars().count()),
             "cluster.name",
-            "must have 1 to 63 characters",
+            "must be 1 to 63 characters long",
         )?;
         must(
             is_cluster_id(&self.cluster.id),
@@ -313,27 +313,27 @@ impl Config {
         must(
             raft.election_min.0 >= raft.heartbeat.0.saturating_mul(3),
             "raft.election_min",
-            "must be at least three times raft.heartbeat, or one lost packet elects",
+            "must be at least three times raft.heartbeat, or one lost packet triggers an election",
         )?;
         must(
             2 * raft.election_max.0 >= raft.election_min.0.saturating_mul(3),
             "raft.election_max",
-            "must be at least one and a half times raft.election_min, or two members elect at once",
+            "must be at least 1.5 times raft.election_min, or members start elections at the same time",
         )?;
         must(
             self.history.keep.0 >= 86_400_000,
             "history.keep",
-            "must be at least 1d, for a day is dropped whole",
+            "must be at least 1d, because data expires in whole days",
         )?;
         must(
             self.flight.keep.0 >= 86_400_000,
             "flight.keep",
-            "must be at least 1d, for a day is dropped whole",
+            "must be at least 1d, because data expires in whole days",
         )?;
         must(
             self.flight.bytes_max >= 16 << 20,
             "flight.bytes_max",
-            "must be at least 16777216, for sled writes 512 kB at a time",
+            "must be at least 16777216 (16 MiB), because the store writes 512 kB at a time",
         )?;
         let api = &self.api;
         must((1..=65_536).contains(&api.connections_max), "api.connections_max", "must be 1 to 65536")?;
@@ -357,7 +357,7 @@ impl Member {
             return Err(("member.id", "must be 1 or more".to_owned()));
         }
         if !(1..=63).contains(&self.domain.len()) {
-            return Err(("member.domain", "must have 1 to 63 bytes".to_owned()));
+            return Err(("member.domain", "must be 1 to 63 bytes long".to_owned()));
         }
         self.member_socket()?;
         self.api_socket()?;
@@ -407,7 +407,7 @@ fn listen_at(
         (Some(listen), _) => Ok(listen),
         (None, Ok(ip)) => Ok(SocketAddr::new(ip, port)),
         (None, Err(_)) => {
-            Err((key, format!("is a name, so say in member.{listen_key} on which ip:port to listen")))
+            Err((key, format!("is a host name, so set member.{listen_key} to the ip:port to listen on")))
         }
     }
 }

@@ -30,7 +30,7 @@ impl<P: PowerDriver> Consoles<P> {
             let name = &record.node.name;
             match device(&record.node) {
                 Ok(device) => drop(wanted.insert(name.clone(), device)),
-                Err(refusal) => tracing::debug!(node = %name, %refusal, "listen to a console"),
+                Err(refusal) => tracing::debug!(node = %name, %refusal, "cannot connect to the console"),
             }
         }
         let before = std::mem::replace(&mut self.0, wanted);

@@ -30,26 +30,26 @@ use tokio::task::JoinSet;
 pub enum DaemonError {
     #[error("{key}: {why}")]
     Address { key: &'static str, why: String },
-    #[error("read this member's certificates")]
+    #[error("cannot read this member's certificates")]
     Tls(#[source] TlsError),
-    #[error("read the sealing key")]
+    #[error("cannot read the sealing key")]
     Seal(#[source] SealError),
-    #[error("read the API tokens")]
+    #[error("cannot read the API tokens")]
     Tokens(#[source] AuthError),
-    #[error("make the metrics")]
+    #[error("cannot set up metrics")]
     Metrics(#[source] MetricsError),
-    #[error("open the store")]
+    #[error("cannot open the store")]
     Open(#[source] OpenError),
-    #[error("begin a new cluster")]
+    #[error("cannot initialise a new cluster")]
     Bootstrap(#[source] BootstrapError),
-    #[error("remove {path}")]
+    #[error("cannot remove {path}")]
     Founding { path: String, source: std::io::Error },
-    #[error("listen for heartbeats")]
+    #[error("cannot listen for heartbeats")]
     Ingest(#[source] IngestError),
-    #[error("listen on {address} for {what}")]
+    #[error("cannot listen on {address} for {what}")]
     Listen { address: SocketAddr, what: &'static str, source: std::io::Error },
     /// It ran, and could not go on.
-    #[error("this member had to stop")]
+    #[error("this member stopped after a fatal error")]
     Stopped(#[source] Stopped),
 }
 
@@ -77,12 +77,12 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let serves = config.member.api_socket().map_err(address)?;
     let listener = listen(serves, "the API").await?;
     let boots = match config.member.boot_listen {
-        Some(boots) => Some(listen(boots, "nodes that start").await?),
+        Some(boots) => Some(listen(boots, "boot requests").await?),
         None => None,
     };
     let (store, events) = open_store(home, &config, &credentials).await?;
     let metrics = metrics.counting_after(store.read(|state| state.applied));
-    tracing::info!(member = %config.me(), api = %serves, heartbeats = %hears, "this member runs");
+    tracing::info!(member = %config.me(), api = %serves, heartbeats = %hears, "member started");
 
     let (view, viewed) = watch::channel(Arc::new(View::default()));
     let (ask, questions) = mpsc::channel(QUESTIONS_MAX);
@@ -107,7 +107,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         tokio::join!(api, OptionFuture::from(boot));
     });
     if let Err(error) = notify::ready() {
-        tracing::warn!(%error, "tell systemd that we are ready");
+        tracing::warn!(%error, "cannot notify systemd of start-up");
     }
     let outside = Arc::new(Devices::new(seal.clone(), home.providers()));
     let executor = Executor::new(store.clone(), Arc::clone(&outside));
@@ -135,7 +135,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     };
     notices.shutdown().await;
     if let Err(error) = notify::stopping() {
-        tracing::warn!(%error, "tell systemd that we stop");
+        tracing::warn!(%error, "cannot notify systemd of shutdown");
     }
     if ended.is_err() {
         api.abort();

@@ -77,10 +77,10 @@ impl Rounds {
         // A look that failed says nothing of what there was before it.
         match (before, seen) {
             (Some(Ok(0)) | None | Some(Err(_)), Ok(drifted)) if drifted > 0 => Some(News::Drift(format!(
-                "{drifted} objects are other at {cloud} than described, or gone: `hactl openstack drift {cloud}`"
+                "objects changed or removed in {cloud}: {drifted}; run `hactl openstack drift {cloud}`"
             ))),
             (Some(Ok(drifted)), Ok(0)) if drifted > 0 => {
-                Some(News::Drift(format!("what is described of {cloud} is so there again")))
+                Some(News::Drift(format!("the inventory matches {cloud} again")))
             }
             (Some(Ok(_)) | None, Err(why)) => Some(News::Unread(why)),
             (_, _) => None,
@@ -154,10 +154,10 @@ mod tests {
             ((now - asked).as_secs(), news, rounds.drifted().values().copied().next())
         };
         let drift = |text: &str| Some(News::Drift(text.to_owned()));
-        let two = "2 objects are other at cloud than described, or gone: `hactl openstack drift cloud`";
+        let two = "objects changed or removed in cloud: 2; run `hactl openstack drift cloud`";
         assert_eq!(look(Ok(2)), (30, drift(two), Some(2)));
         assert_eq!(look(Ok(3)), (300, None, Some(3)));
-        assert_eq!(look(Ok(0)), (300, drift("what is described of cloud is so there again"), Some(0)));
+        assert_eq!(look(Ok(0)), (300, drift("the inventory matches cloud again"), Some(0)));
         assert_eq!(look(Err("away")), (300, Some(News::Unread("away".to_owned())), None));
         for pause in [600, 1200, 2400, 3600, 3600] {
             assert_eq!(look(Err("away")), (pause, None, None));

@@ -143,7 +143,7 @@ impl<O: Outside> Executor<O> {
         let driver = self.outside.power(state, node, 0)?;
         Ok(async move {
             let look = driver.look(Instant::now() + driver.look_max()).await;
-            look.map(|look| look.power).inspect_err(|error| tracing::debug!(%error, "read power")).ok()
+            look.map(|look| look.power).inspect_err(|error| tracing::debug!(%error, "cannot read power")).ok()
         })
     }
 

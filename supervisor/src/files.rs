@@ -30,16 +30,16 @@ impl Access {
 
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    #[error("{doing} {}", path.display())]
+    #[error("cannot {doing} {}", path.display())]
     Io {
         /// What was being done: "create", "read", ...
         doing: &'static str,
         path: PathBuf,
         source: io::Error,
     },
-    #[error("read {}: it is larger than {bytes_max} bytes, so it is not what it should be", path.display())]
+    #[error("cannot read {}: it is larger than {bytes_max} bytes; check that it is the right file", path.display())]
     TooLarge { path: PathBuf, bytes_max: u64 },
-    #[error("read {}: it is not UTF-8 text", path.display())]
+    #[error("cannot read {}: it is not UTF-8 text; check that it is the right file", path.display())]
     NotText { path: PathBuf },
 }
 

@@ -130,9 +130,9 @@ impl Counters {
 
 #[derive(Debug, thiserror::Error)]
 pub enum IngestError {
-    #[error("open the heartbeat socket at {at}")]
+    #[error("cannot open the heartbeat socket at {at}")]
     Open { at: SocketAddr, source: io::Error },
-    #[error("read heartbeats")]
+    #[error("cannot read heartbeats")]
     Receive { source: io::Error },
 }
 
@@ -389,7 +389,7 @@ impl Table {
         match place {
             Some(peer) if peer.node != node => {
                 // 2^-64 for a pair of names; renaming is the way out, silence would be a lie.
-                error!(%node, other = %peer.node, %tag, "cannot be watched: two node names have the same tag; rename one");
+                error!(%node, other = %peer.node, %tag, "cannot monitor node: two node names have the same tag; rename one");
                 return;
             }
             Some(peer) => peer.key = key,

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 /// A metric could not be made or written: a mistake in the table below, found by its test.
 #[derive(Debug, thiserror::Error)]
-#[error("{doing} metrics")]
+#[error("cannot {doing} metrics")]
 pub struct MetricsError {
     doing: &'static str,
     source: prometheus::Error,
@@ -75,9 +75,9 @@ fn add<C: Collector + Clone + 'static>(
 }
 
 fn flight_metrics(r: &Registry) -> Result<(IntCounterVec, IntGauge), MetricsError> {
-    let help = "Flight records, by what became of them; lost ones only make a replay see less.";
+    let help = "Flight records, by result; lost records only affect policy replay.";
     let records = add(r, IntCounterVec::new(Opts::new("ha_flight_records_total", help), &["result"]))?;
-    let help = "What the flight record takes on disk, when last measured.";
+    let help = "Last measured size of the flight record on disk.";
     Ok((records, add(r, IntGauge::new("ha_flight_size_bytes", help))?))
 }
 
@@ -107,11 +107,11 @@ impl Metrics {
         let seconds = |name, help, labels: &[&str], buckets: &[f64]| {
             add(&r, HistogramVec::new(HistogramOpts::new(name, help).buckets(buckets.to_vec()), labels))
         };
-        let build = Opts::new("ha_build_info", "1; version, cluster and member are labels.");
+        let build = Opts::new("ha_build_info", "Always 1; the labels give the version, cluster and member.");
         let build = add(&r, IntGaugeVec::new(build, &["version", "cluster", "member"]))?;
         build.with_label_values(&[env!("CARGO_PKG_VERSION"), cluster, &me.0.to_string()]).set(1);
         let (flight_records, flight_bytes) = flight_metrics(&r)?;
-        let drift = "Objects that differed from the cloud, or were gone, at the last comparison; reported by the leader, and not while the cloud cannot be read.";
+        let drift = "Objects changed or removed in the cloud at the last comparison; reported by the leader, absent while the cloud cannot be read.";
         let drift = Opts::new("ha_provider_drift", drift);
         Ok(Metrics {
             heartbeats: counters(
@@ -121,7 +121,7 @@ impl Metrics {
             )?,
             answers: counters(
                 "ha_heartbeat_answers_total",
-                "Answers to heartbeats of nodes under a watchdog, by result.",
+                "Heartbeat replies to nodes with a watchdog, by result.",
                 &["result"],
             )?,
             detections: counters("ha_detections_total", "Verdicts committed.", &["verdict"])?,
@@ -132,35 +132,35 @@ impl Metrics {
             )?,
             guard_blocks: counters(
                 "ha_guard_blocks_total",
-                "Failed nodes not acted on, by reason.",
+                "Times that action on a failed node was blocked, by reason.",
                 &["guard"],
             )?,
             effects: counters(
                 "ha_effects_total",
-                "Effects that this member carried out.",
+                "Fencing and provider actions executed by this member.",
                 &["action", "result"],
             )?,
             effect_seconds: seconds(
                 "ha_effect_duration_seconds",
-                "Time that effects took.",
+                "Duration of fencing and provider actions.",
                 &["action"],
                 &SLOW,
             )?,
             cut_again: counters(
                 "ha_quarantine_power_off_total",
-                "Quarantined nodes that were found to be on, and are switched off again.",
+                "Times that a quarantined node was found powered on, triggering another power-off.",
                 &["node"],
             )?,
             failovers: counters("ha_failover_total", "Failovers that ended, or got stuck.", &["result"])?,
             phase_seconds: seconds(
                 "ha_failover_phase_duration_seconds",
-                "Time that failovers spent in a phase that they have left.",
+                "Duration of completed failover phases.",
                 &["phase"],
                 &SLOW,
             )?,
             commit_seconds: seconds(
                 "ha_raft_commit_duration_seconds",
-                "From proposal to commit, at the member that proposed.",
+                "Time from proposal to commit, on the proposing member.",
                 &["result"],
                 &FAST,
             )?,
@@ -172,12 +172,12 @@ impl Metrics {
             drift: add(&r, IntGaugeVec::new(drift, &["provider"]))?,
             api_requests: counters(
                 "ha_api_requests_total",
-                "API requests answered.",
+                "API requests served.",
                 &["method", "route", "code"],
             )?,
             api_seconds: seconds(
                 "ha_api_request_duration_seconds",
-                "Time to answer requests.",
+                "API request duration.",
                 &["route"],
                 &FAST,
             )?,
@@ -350,27 +350,30 @@ fn describe_cluster(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsError> 
         Ok(())
     };
     let leads = u64::from(scene.leader == Some(scene.me));
-    gauge("ha_raft_is_leader", "1 if this member leads.", leads)?;
+    gauge("ha_raft_is_leader", "1 if this member is the leader.", leads)?;
     let led = u64::from(scene.leader.is_some());
-    gauge("ha_raft_has_leader", "1 if this member sees a leader; at 0 nothing is done.", led)?;
+    gauge("ha_raft_has_leader", "1 if this member sees a leader; nothing fails over without one.", led)?;
     gauge("ha_raft_applied_index", "Log index of the last applied entry.", state.applied.0)?;
     let last = scene.progress.last.map_or(0, |index| index.0);
     gauge("ha_raft_last_index", "Log index of the last entry on this member's disk.", last)?;
     let snapshot = scene.progress.snapshot.map_or(0, |index| index.0);
     gauge("ha_raft_snapshot_index", "Log index of the last entry in the snapshot.", snapshot)?;
-    let behind = Opts::new("ha_raft_behind_entries", "Entries that a member lacks, as the leader knows.");
+    let behind =
+        Opts::new("ha_raft_behind_entries", "Log entries that a member is behind; reported by the leader.");
     let behind: IntGaugeVec = add(r, IntGaugeVec::new(behind, &["member"]))?;
     for (member, index) in &scene.progress.replicated {
         let lacks = i64::try_from(last.saturating_sub(index.0)).unwrap_or(i64::MAX);
         behind.with_label_values(&[&member.0.to_string()]).set(lacks);
     }
-    gauge("ha_armed", "1 if the cluster acts by itself.", u64::from(state.armed.armed))?;
-    gauge("ha_instances", "Instances described.", state.instances.len() as u64)?;
-    gauge("ha_failover_in_progress", "Failovers under way.", state.running().count() as u64)?;
+    gauge("ha_armed", "1 if automatic failover is on.", u64::from(state.armed.armed))?;
+    gauge("ha_instances", "Instances in the inventory.", state.instances.len() as u64)?;
+    gauge("ha_failover_in_progress", "Failovers in progress.", state.running().count() as u64)?;
     let stuck = state.running().filter(|plan| plan.stuck.is_some()).count() as u64;
-    gauge("ha_failover_stuck", "Failovers under way that need a human.", stuck)?;
-    let policies =
-        Opts::new("ha_policy_version_info", "Log index of each policy's version; 0: untouched preset.");
+    gauge("ha_failover_stuck", "Failovers that are stuck and need an operator.", stuck)?;
+    let policies = Opts::new(
+        "ha_policy_version_info",
+        "Log index of each policy's version; 0 for an unmodified preset.",
+    );
     let policies: IntGaugeVec = add(r, IntGaugeVec::new(policies, &["policy"]))?;
     for (name, record) in &state.policies {
         policies.with_label_values(&[name.as_str()]).set(i64::try_from(record.version.0).unwrap_or(i64::MAX));
@@ -381,16 +384,16 @@ fn describe_cluster(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsError> 
 /// Told by the leader only, so that dashboards need no sum over members.
 fn describe_coverage(r: &Registry, coverage: &Coverage) -> Result<(), MetricsError> {
     let help =
-        "Instances that would not come back by themselves if their node were lost; reported by the leader.";
+        "Instances that would not fail over automatically if their node failed; reported by the leader.";
     let uncovered: IntGauge = add(r, IntGauge::new("ha_instances_uncovered", help))?;
     uncovered.set(i64::try_from(coverage.uncovered().count()).unwrap_or(i64::MAX));
-    let help = "Failure domains whose loss is not covered, by kind; reported by the leader.";
+    let help = "Failure domains whose loss would cause an outage, by kind; reported by the leader.";
     let losses: IntGaugeVec = add(r, IntGaugeVec::new(Opts::new("ha_losses_uncovered", help), &["kind"]))?;
     for (domain, loss) in &coverage.losses {
         let kind = domain.split('/').next().unwrap_or_default();
         losses.with_label_values(&[kind]).add(i64::from(!loss.is_covered()));
     }
-    let help = "Ports, volumes, boot images, snapshots and backups that are not fine, by what their provider says; reported by the leader.";
+    let help = "Failed provider checks of ports, volumes, boot images, snapshots and backups; reported by the leader.";
     let failed = Opts::new("ha_checks_failed", help);
     let failed: IntGaugeVec = add(r, IntGaugeVec::new(failed, &["kind", "finding"]))?;
     for kind in ["port", "volume", "boot", "snapshot"] {
@@ -406,13 +409,15 @@ fn describe_coverage(r: &Registry, coverage: &Coverage) -> Result<(), MetricsErr
 
 fn describe_nodes(r: &Registry, state: &ClusterState) -> Result<(), MetricsError> {
     let gauges = |name, help, labels: &[&str]| add(r, IntGaugeVec::new(Opts::new(name, help), labels));
-    let states: IntGaugeVec =
-        gauges("ha_node_state", "1 for the state that the node is in.", &["node", "state"])?;
-    let verdicts =
-        gauges("ha_node_verdict", "1 for the cluster's belief about the node.", &["node", "verdict"])?;
+    let states: IntGaugeVec = gauges("ha_node_state", "1 for the node's current state.", &["node", "state"])?;
+    let verdicts = gauges(
+        "ha_node_verdict",
+        "1 for the node's current health; `gray` means degraded.",
+        &["node", "verdict"],
+    )?;
     let waiting = gauges(
         "ha_node_withheld",
-        "1 if a failed node is not acted on, or a released one could not be cleaned, and why.",
+        "1 if action on a failed node is blocked, or a released node could not be cleaned.",
         &["node", "reason"],
     )?;
     let counts = gauges("ha_nodes", "Nodes by state.", &["state"])?;

@@ -100,7 +100,7 @@ async fn watch(
         }
         let lost = notices.into_iter().chain(changes).filter_map(|it| queue.try_send(it).err()).count();
         if lost > 0 {
-            tracing::warn!(lost, "too many notices for the webhook; read them in this log");
+            tracing::warn!(lost, "webhook queue is full; the dropped notifications are in this log");
             metrics.health.notices("lost", lost);
         }
     }

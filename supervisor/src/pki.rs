@@ -19,10 +19,10 @@ const VALID_YEARS: i64 = 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
-    #[error("{doing}")]
+    #[error("cannot {doing}")]
     Generate { doing: &'static str, source: rcgen::Error },
     /// The clock is outside of the years that certificates can say.
-    #[error("this machine's clock does not show a date that a certificate can have")]
+    #[error("this machine's date is out of range for a certificate; set the clock")]
     Clock(#[source] jiff::Error),
 }
 
@@ -42,8 +42,8 @@ pub fn make_ca(cluster: &str, now: Timestamp) -> Result<Issued, PkiError> {
     let mut params = params(&format!("{cluster} ha-supervisor CA"), vec![], now)?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let key = KeyPair::generate().map_err(failed("make the CA's key"))?;
-    let cert = params.self_signed(&key).map_err(failed("make the CA's certificate"))?;
+    let key = KeyPair::generate().map_err(failed("generate the CA's key"))?;
+    let cert = params.self_signed(&key).map_err(failed("create the CA's certificate"))?;
     Ok(Issued { cert: cert.pem(), key: Zeroizing::new(key.serialize_pem()) })
 }
 
@@ -74,7 +74,7 @@ pub fn make_operator(ca: &Issued, name: &str, now: Timestamp) -> Result<Issued, 
 
 fn params(name: &str, subject_names: Vec<String>, now: Timestamp) -> Result<CertificateParams, PkiError> {
     let mut params =
-        CertificateParams::new(subject_names).map_err(failed("put the names into a certificate"))?;
+        CertificateParams::new(subject_names).map_err(failed("add the names to a certificate"))?;
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     // A day back, for members whose clocks differ.
@@ -94,7 +94,7 @@ fn issue(ca: &Issued, mut params: CertificateParams) -> Result<Issued, PkiError>
     params.use_authority_key_identifier_extension = true;
     let ca_key = KeyPair::from_pem(&ca.key).map_err(failed("read the CA's key"))?;
     let issuer = Issuer::from_ca_cert_pem(&ca.cert, ca_key).map_err(failed("read the CA's certificate"))?;
-    let key = KeyPair::generate().map_err(failed("make a key"))?;
+    let key = KeyPair::generate().map_err(failed("generate a key"))?;
     let cert = params.signed_by(&key, &issuer).map_err(failed("sign a certificate"))?;
     Ok(Issued { cert: cert.pem(), key: Zeroizing::new(key.serialize_pem()) })
 }

@@ -48,7 +48,7 @@ pub enum Stopped {
     #[error("the store failed: {0}")]
     Store(String),
     /// Heartbeats are no longer read; without ears every node would seem dead.
-    #[error("the ingest of heartbeats ended")]
+    #[error("the heartbeat receiver stopped")]
     Ingest(#[source] Option<IngestError>),
     /// A task of ours panicked.
     #[error("a task failed")]
@@ -233,7 +233,7 @@ impl<O: Outside> Loop<O> {
                 match self.rounds.ended(&cloud, seen, Instant::now()) {
                     Some(News::Drift(text)) => self.note(text),
                     Some(News::Unread(why)) => {
-                        tracing::warn!(%cloud, why, "a cloud cannot be compared with what is described");
+                        tracing::warn!(%cloud, why, "cannot compare the cloud with the inventory");
                     }
                     None => {}
                 }
@@ -341,7 +341,7 @@ impl<O: Outside> Loop<O> {
         let proposal = Proposal { at: clock::wall(), by, command: Command::Note { text: text.clone() } };
         self.work(async move {
             if let Err(error) = store.propose(proposal).await {
-                tracing::warn!(%error, text, "could not be written into the history");
+                tracing::warn!(%error, text, "cannot write the event to the history");
             }
             None
         });
@@ -403,9 +403,9 @@ impl<O: Outside> Loop<O> {
             match serde_json::from_slice::<Report>(&bytes) {
                 Ok(report) if report.member == from => self.feed(Input::Report(report)),
                 Ok(report) => {
-                    tracing::warn!(%from, claims = %report.member, "a member reported in another's name");
+                    tracing::warn!(%from, claims = %report.member, "ignoring a report that carries another member's id");
                 }
-                Err(error) => tracing::warn!(%from, %error, "read a member's report"),
+                Err(error) => tracing::warn!(%from, %error, "cannot read a member's report"),
             }
         }
     }
@@ -452,7 +452,7 @@ impl<O: Outside> Loop<O> {
                 match serde_json::to_vec(&report) {
                     Ok(bytes) if self.store.broadcast(&bytes) => {}
                     Ok(bytes) => tracing::error!(bytes = bytes.len(), "a report is too large to be sent"),
-                    Err(error) => tracing::error!(%error, "write a report"),
+                    Err(error) => tracing::error!(%error, "cannot encode a report"),
                 }
             }
             Output::Watch { node, limits, pause } => self.watch(node, limits, pause),
@@ -478,12 +478,12 @@ impl<O: Outside> Loop<O> {
                 }
                 Ok((index, Err(rejected))) => {
                     metrics.proposed("rejected", began.elapsed());
-                    tracing::info!(%rejected, "a proposal of ours did not fit the state any more");
+                    tracing::info!(%rejected, "proposal rejected because the state has changed");
                     Some(index)
                 }
                 Err(error) => {
                     metrics.proposed("lost", began.elapsed());
-                    tracing::info!(%error, "a proposal of ours was not confirmed");
+                    tracing::info!(%error, "proposal was not confirmed");
                     None
                 }
             };
@@ -508,7 +508,7 @@ impl<O: Outside> Loop<O> {
             Ok(_) => {}
             // The fence check reports why. The last reading must not stand.
             Err(refusal) => {
-                tracing::debug!(%node, %refusal, "read power");
+                tracing::debug!(%node, %refusal, "cannot read power");
                 self.work(async {
                     Some(Finding::Input(Input::PowerRead { node, power: None, took: Millis(0) }))
                 });
@@ -520,7 +520,8 @@ impl<O: Outside> Loop<O> {
         let reader = self.executor.outlet_reader(self.engine.state(), node, level);
         self.work(async move {
             let asked = clock::mono();
-            let outlets = reader.await.inspect_err(|error| tracing::debug!(%error, "read outlets")).ok();
+            let outlets =
+                reader.await.inspect_err(|error| tracing::debug!(%error, "cannot read outlets")).ok();
             Some(Finding::Input(Input::OutletsRead { ticket, outlets, took: clock::mono().since(asked) }))
         });
     }
@@ -533,10 +534,14 @@ impl<O: Outside> Loop<O> {
         };
         self.poll.forget(&node);
         match self.seal.open(Secret::AgentKey(&node), sealed) {
-            Err(error) => tracing::error!(%node, %error, "its heartbeats cannot be read"),
+            Err(error) => {
+                tracing::error!(%node, %error, "cannot verify the node's heartbeats; set its agent_key again")
+            }
             Ok(text) => match std::str::from_utf8(&text).unwrap_or_default().parse::<Key>() {
                 Ok(key) => self.tell_ears(ingest::Command::Enroll { node, key, limits }),
-                Err(error) => tracing::error!(%node, %error, "its heartbeats cannot be read"),
+                Err(error) => {
+                    tracing::error!(%node, %error, "cannot verify the node's heartbeats; set its agent_key again")
+                }
             },
         }
     }
@@ -545,7 +550,7 @@ impl<O: Outside> Loop<O> {
     fn tell_ears(&mut self, command: ingest::Command) {
         if self.ears.try_send(command).is_err() {
             // The queue holds every node of the largest cluster; it is full only if the ingest no longer works.
-            tracing::error!("the ingest does not take commands");
+            tracing::error!("the heartbeat receiver is not accepting commands");
         }
     }
 

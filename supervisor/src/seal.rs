@@ -31,26 +31,26 @@ const NONCE_BYTES: usize = 24;
 /// Why a secret was not sealed or not opened. Never says anything of the secret.
 #[derive(Debug, thiserror::Error)]
 pub enum SealError {
-    #[error("read the sealing key")]
+    #[error("cannot read the sealing key")]
     Key(#[source] FileError),
-    #[error("{path}: a sealing key is 64 hexadecimal digits")]
+    #[error("{path}: a sealing key must be 64 hexadecimal digits; copy it from another member")]
     BadKey { path: String },
-    #[error("draw a nonce from the operating system")]
+    #[error("cannot get random bytes for a nonce")]
     Random(#[source] rand::rand_core::OsError),
-    #[error("{what}: must have 1 to {SECRET_BYTES_MAX} bytes")]
+    #[error("{what}: must be 1 to {SECRET_BYTES_MAX} bytes long")]
     Length {
         /// Kind and owner.
         what: String,
     },
     #[error(
-        "{what} does not open: it was sealed for another owner or cluster, or it was changed; give the plain secret again"
+        "cannot decrypt {what}: it was sealed for another object or cluster, or was modified; give the secret in plain text"
     )]
     DoesNotOpen {
         /// Kind and owner.
         what: String,
     },
     /// `sealed:unchanged` for something that is new.
-    #[error("{what} says {UNCHANGED:?}, but there is none yet; give the plain secret")]
+    #[error("{what} is {UNCHANGED:?}, but no secret is stored yet; give the secret in plain text")]
     NothingToKeep {
         /// Kind and owner.
         what: String,
@@ -333,7 +333,10 @@ mod tests {
         hide_node(&mut hidden);
         assert_eq!(hidden.fencing[0].password().unwrap().0, UNCHANGED);
         assert!(
-            seal.seal_node(&mut hidden.clone(), None).unwrap_err().to_string().contains("there is none yet")
+            seal.seal_node(&mut hidden.clone(), None)
+                .unwrap_err()
+                .to_string()
+                .contains("no secret is stored yet")
         );
         seal.seal_node(&mut hidden, Some(&first)).unwrap();
         assert_eq!(hidden, first);

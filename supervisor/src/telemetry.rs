@@ -18,7 +18,7 @@ pub enum TelemetryError {
         "{from}: {filter:?} is not a log filter; write a level (error, warn, info, debug, trace) or module=level, separated by commas"
     )]
     Filter { from: &'static str, filter: String, source: tracing_subscriber::filter::ParseError },
-    #[error("set up the log lines of this process")]
+    #[error("cannot set up logging")]
     Twice(#[source] TryInitError),
 }
 

@@ -34,24 +34,24 @@ const USER_BYTES_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
-    #[error("no cloud is described here, so there are no tenants")]
+    #[error("tenant login is unavailable: no cloud is configured")]
     NoCloud,
     /// It has several.
-    #[error("several clouds are described here")]
+    #[error("several clouds are configured")]
     WhichCloud,
     #[error("there is no cloud of that name")]
     NotThere,
     /// Keystone does not know the token, or it is over.
-    #[error("Keystone does not know your token (any more)")]
+    #[error("your Keystone token is invalid or has expired")]
     Unknown,
     /// The token is for no project, or for one whose id no instance can name.
-    #[error("your token is for no project")]
+    #[error("your token is not scoped to a project")]
     NoProject,
     /// None of the roles counts here.
-    #[error("you have none of the roles reader, member and admin in the project {0}")]
+    #[error("you need the role reader, member or admin in project {0}")]
     NoRole(TenantId),
     /// Keystone could not be asked; why is in this member's log.
-    #[error("the Keystone of {0} cannot be asked who you are")]
+    #[error("cannot validate your token with the Keystone of {0}")]
     CannotTell(ProviderId),
 }
 
@@ -130,7 +130,7 @@ impl Tenants {
             tracing::warn!(
                 provider = provider.name.as_str(),
                 error = policies::causes(&error),
-                "no tenant is let in while Keystone does not say whom a token stands for"
+                "cannot validate Keystone tokens; tenant requests are refused"
             );
             // Only if nobody is there: an odd token that makes Keystone stumble must not shut others out.
             if matches!(error, CallError::Unreachable { .. } | CallError::NoAnswer { .. }) {

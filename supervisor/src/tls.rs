@@ -16,9 +16,9 @@ use zeroize::Zeroizing;
 
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    #[error("set up TLS")]
+    #[error("cannot set up TLS")]
     File(#[source] FileError),
-    #[error("{}: it holds no {what} in PEM form", path.display())]
+    #[error("{}: no {what} in PEM format found; check that it is the right file", path.display())]
     Pem {
         path: PathBuf,
         /// "certificate" or "private key".
@@ -28,9 +28,9 @@ pub enum TlsError {
     #[error("{}: the certificate is damaged; restore it from a backup", path.display())]
     X509 { path: PathBuf, source: x509_parser::error::X509Error },
     /// A certificate, a key and the CA do not belong together.
-    #[error("{doing}")]
+    #[error("cannot {doing}")]
     Rustls { doing: &'static str, source: rustls::Error },
-    #[error("use the CA to check client certificates")]
+    #[error("cannot use the CA to check client certificates")]
     Verifier(#[source] rustls::server::VerifierBuilderError),
 }
 

@@ -10,24 +10,24 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Watch a hung server come back on other hardware.
+/// Watch a hung server fail over to a spare.
 ///
-/// Runs the real programs beside this one (ha-supervisord, hactl, rack, ha-agent) on loopback: three members, six
-/// nodes, a storage array. Without options it lets a node hang, tells what happens, and stays up until Ctrl-C, also
-/// when standard output is no terminal.
+/// Runs the real programs from this program's directory (ha-supervisord, hactl, rack, ha-agent) on loopback: three members, six
+/// nodes and a storage array. Without options it hangs a node, shows what happens, and keeps running until Ctrl-C, even if standard
+/// output is not a terminal.
 #[derive(Debug, Parser)]
 #[command(
     version,
     after_help = "Examples:\n  demo\n  demo --once\n  demo --once --kind lying-bmc\n  demo --bench 10"
 )]
 struct Cli {
-    /// Directory for everything; emptied at each start. Default: demo in cargo's target directory
+    /// Working directory, emptied at each start. Default: demo in cargo's target directory
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Whose BMCs the nodes have
+    /// Which BMC emulator to use
     #[arg(long, default_value = "own")]
     bmc: Bmcs,
-    /// One failover of each kind; exits with 0 only if everything held
+    /// Run one failover of each kind; exits with 0 only if all checks pass
     #[arg(long)]
     once: bool,
     /// Only this kind of failure; may be given several times
@@ -39,7 +39,7 @@ struct Cli {
     /// Measure fences of 1 and of 100 nodes at once, this many times each
     #[arg(long, value_name = "RUNS", conflicts_with = "once", num_args = 0..=1, default_missing_value = "10", value_parser = clap::value_parser!(u16).range(1..))]
     bench_fence: Option<u16>,
-    /// Measure from when on a changed policy is in force on all members, this many times
+    /// Measure how long a policy change takes to reach all members, this many times
     #[arg(long, value_name = "RUNS", conflicts_with_all = ["once", "bench", "bench_fence"], value_parser = clap::value_parser!(u16).range(1..))]
     bench_policy: Option<u16>,
 }

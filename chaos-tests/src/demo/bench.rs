@@ -91,7 +91,7 @@ async fn one(home: &Home, kind: Kind, run: usize) -> Result<Findings, DemoError>
     match broken.is_empty() {
         true => Ok(findings),
         false => Err(DemoError::Unexpected(format!(
-            "run {run} broke a promise: {}; logs: {}",
+            "run {run} failed a check: {}; logs: {}",
             broken.join("; "),
             room.display()
         ))),

@@ -77,7 +77,7 @@ pub async fn bench_fence(home: &Home, runs: usize) -> Result<(), DemoError> {
     bmcs.ended(Instant::now() + LIMIT).await?;
     let command = std::env::args().collect::<Vec<_>>().join(" ");
     say(&format!(
-        "{command}\n\nfencing::fence with warm sessions: milliseconds over the BMC's own delay until the last node was seen off twice\n"
+        "{command}\n\nfencing::fence with open sessions: milliseconds until the last node read off twice, minus the BMC's own delay\n"
     ))?;
     say(&table(&["NODES AT ONCE", "BMC DELAY", "RUNS", "MEDIAN", "MIN", "MAX"], &rows))
 }
@@ -91,7 +91,7 @@ async fn connect(dir: &std::path::Path, bmcs: &mut Process) -> Result<RackClient
             return Ok(Look::NotYet("no description".to_owned()));
         };
         let client = RackClient::new(&description)
-            .map_err(|source| DemoError::Rack { doing: "prepare to speak to the BMCs", source })?;
+            .map_err(|source| DemoError::Rack { doing: "set up the BMC clients", source })?;
         Ok(match client.status().await {
             Ok(_) => Look::There(client),
             Err(error) => Look::NotYet(causes(&error)),
@@ -104,10 +104,11 @@ fn targets(description: &Description) -> Result<Vec<Target>, DemoError> {
     let port = fencing::ipmi::Port::new();
     let documents = description.inventory().map_err(DemoError::Description)?;
     let targets = documents.nodes.into_iter().zip(&description.machines).map(|(node, machine)| {
-        let none = || DemoError::Unexpected(format!("{} was described without a BMC", node.name));
+        let none = || DemoError::Unexpected(format!("{} has no BMC in the inventory", node.name));
         let device = node.fencing.first().ok_or_else(none)?;
-        let driver = Bmc::from(device, machine.password.0.as_bytes(), &port)
-            .map_err(|refusal| DemoError::Unexpected(format!("use the BMC of {}: {refusal}", node.name)))?;
+        let driver = Bmc::from(device, machine.password.0.as_bytes(), &port).map_err(|refusal| {
+            DemoError::Unexpected(format!("cannot use the BMC of {}: {refusal}", node.name))
+        })?;
         Ok(Target { node: node.name, identity: node.identity, driver: Arc::new(driver) })
     });
     targets.collect()
@@ -116,7 +117,7 @@ fn targets(description: &Description) -> Result<Vec<Target>, DemoError> {
 async fn change_mood(rack: &RackClient, targets: &[Target], mood: MoodChange) -> Result<(), DemoError> {
     for target in targets {
         let changed = rack.fault(&target.node, Fault::BmcMood { mood }).await;
-        changed.map_err(|source| DemoError::Rack { doing: "change the mood of a BMC", source })?;
+        changed.map_err(|source| DemoError::Rack { doing: "change a BMC's behaviour", source })?;
     }
     Ok(())
 }
@@ -128,7 +129,7 @@ async fn switch_on(targets: &[Target], log: &std::path::Path) -> Result<(), Demo
         match fencing::power_on(&*target.driver, &target.identity, &Always, deadline).await {
             Outcome::Done(_) => {}
             other @ (Outcome::Refused(_) | Outcome::Unknown(_)) => {
-                return Err(DemoError::Unexpected(format!("switch {} on: {other:?}", target.node)));
+                return Err(DemoError::Unexpected(format!("cannot power on {}: {other:?}", target.node)));
             }
         }
     }
@@ -155,9 +156,10 @@ async fn fence_all(targets: &[Target]) -> Result<Duration, DemoError> {
         });
     }
     while let Some(ended) = fences.join_next().await {
-        let (node, outcome) = ended.map_err(|error| DemoError::Unexpected(format!("fence: {error}")))?;
+        let (node, outcome) =
+            ended.map_err(|error| DemoError::Unexpected(format!("cannot fence: {error}")))?;
         if !matches!(outcome, Outcome::Done(Seen::OffTwice { already: false, .. })) {
-            return Err(DemoError::Unexpected(format!("fence {node}: {outcome:?}")));
+            return Err(DemoError::Unexpected(format!("cannot fence {node}: {outcome:?}")));
         }
     }
     Ok(began.elapsed())

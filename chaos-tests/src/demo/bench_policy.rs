@@ -36,7 +36,7 @@ pub async fn bench_policy(home: &Home, runs: usize) -> Result<(), DemoError> {
     let command = std::env::args().collect::<Vec<_>>().join(" ");
     say(&format!("{command}\n\nThree members on loopback, policy quick. Milliseconds.\n"))?;
     let rows: [Vec<String>; 2] = [
-        row("one question to each member", &floor),
+        row("one request to each member", &floor),
         row("policy committed -> applied by all members", &in_force),
     ];
     say(&table(&["MILLISECONDS", "RUNS", "MEDIAN", "MIN", "MAX"], &rows))
@@ -44,7 +44,8 @@ pub async fn bench_policy(home: &Home, runs: usize) -> Result<(), DemoError> {
 
 async fn measure(stage: &Stage, runs: usize) -> Result<(Vec<Duration>, Vec<Duration>), DemoError> {
     let clients = stage.cluster.clients()?;
-    let any = clients.first().ok_or_else(|| DemoError::Unexpected("a cluster without members".to_owned()))?;
+    let any =
+        clients.first().ok_or_else(|| DemoError::Unexpected("the cluster has no members".to_owned()))?;
     let (mut floor, mut in_force) = (vec![], vec![]);
     for value in VALUES.iter().cycle().take(runs) {
         floor.push(all_reach(&clients, LogIndex(0)).await?);
@@ -75,8 +76,9 @@ async fn all_reach(clients: &[Arc<Client>], index: LogIndex) -> Result<Duration,
         });
     }
     while let Some(reached) = members.join_next().await {
-        let reached = reached.map_err(|error| DemoError::Unexpected(format!("ask a member: {error}")))?;
-        reached.map_err(|source| DemoError::Cluster { doing: "ask a member how far it is", source })?;
+        let reached =
+            reached.map_err(|error| DemoError::Unexpected(format!("cannot query a member: {error}")))?;
+        reached.map_err(|source| DemoError::Cluster { doing: "query a member's log index", source })?;
     }
     Ok(began.elapsed())
 }

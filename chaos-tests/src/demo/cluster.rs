@@ -67,7 +67,7 @@ impl Cluster {
     /// Starts the process of a member that does not run.
     pub(crate) async fn run(&mut self, id: MemberId) -> Result<(), DemoError> {
         let Some(seat) = self.seats.get(&id) else {
-            return Err(DemoError::Unexpected(format!("{id} is to run, but has no seat")));
+            return Err(DemoError::Unexpected(format!("cannot start {id}: it has no ports assigned")));
         };
         *self.lives.entry(id).or_default() += 1;
         let (name, log, dir) = (format!("member {id}"), self.newest_log(id), self.dir.join(id.to_string()));
@@ -127,14 +127,14 @@ impl Cluster {
 
     /// Since when a node's console is listened to, or why it is not, in the leader's words.
     pub(crate) async fn console(&self, node: &str) -> Result<String, DemoError> {
-        let failed = |source| DemoError::Cluster { doing: "ask about a console", source };
+        let failed = |source| DemoError::Cluster { doing: "query a console", source };
         let answer = self.client.stream(&format!("/v1/nodes/{node}/console")).await.map_err(failed)?;
         let how = answer.headers().get(CONSOLE_HOW).and_then(|how| how.to_str().ok());
         Ok(how.unwrap_or_default().to_owned())
     }
 
     async fn members_seen(&self) -> Result<Members, DemoError> {
-        self.get("ask who the members are", "/v1/members").await
+        self.get("list the members", "/v1/members").await
     }
 
     /// Who leads, as the first member that answers sees it.
@@ -155,8 +155,9 @@ impl Cluster {
                 token_file: None,
             };
             let path = self.dir.join(format!("only-{id}.toml"));
-            let text = toml::to_string(&context)
-                .map_err(|error| DemoError::Unexpected(format!("write {}: {error}", path.display())))?;
+            let text = toml::to_string(&context).map_err(|error| {
+                DemoError::Unexpected(format!("cannot write {}: {error}", path.display()))
+            })?;
             std::fs::write(&path, text).map_err(system(format!("write {}", path.display())))?;
             open(&path, PATIENCE_WITH_ONE).map(Arc::new)
         };
@@ -167,7 +168,7 @@ impl Cluster {
     pub(crate) async fn kill(&mut self, id: MemberId) -> Result<(), DemoError> {
         match self.members.remove(&id) {
             Some(mut member) => member.kill().await,
-            None => Err(DemoError::Unexpected(format!("{id} is to be killed, but does not run"))),
+            None => Err(DemoError::Unexpected(format!("cannot kill {id}: it is not running"))),
         }
     }
 
@@ -268,6 +269,6 @@ async fn make_directories(
 }
 
 fn open(context: &Path, patience: Duration) -> Result<Client, DemoError> {
-    let doing = "prepare to speak to the cluster";
+    let doing = "set up the cluster client";
     Client::open(context, patience).map_err(|source: ClientError| DemoError::Cluster { doing, source })
 }

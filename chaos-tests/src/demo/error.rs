@@ -18,9 +18,9 @@ const TAIL_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Debug, thiserror::Error)]
 pub enum DemoError {
-    #[error("{doing}")]
+    #[error("cannot {doing}")]
     System { doing: String, source: io::Error },
-    #[error("there is no {}; build everything first: cargo build --release --bins --workspace", .0.display())]
+    #[error("{} not found; build everything first: cargo build --release --bins --workspace", .0.display())]
     NotBuilt(PathBuf),
     #[error("ipmi_sim is not installed; on Debian: apt-get install openipmi")]
     NoIpmiSim,
@@ -35,9 +35,9 @@ pub enum DemoError {
         output: String,
     },
     /// A program that should run on has ended.
-    #[error("{name} ended ({status}); the end of its log, {}:\n{tail}", log.display())]
+    #[error("{name} exited ({status}); last lines of {}:\n{tail}", log.display())]
     Ended { name: String, status: String, log: PathBuf, tail: String },
-    #[error("waited {within:?} for {what}; seen last: {seen}\n  the end of {}:\n{tail}", log.display())]
+    #[error("waited {within:?} for {what}; last state: {seen}\n  last lines of {}:\n{tail}", log.display())]
     Late {
         what: String,
         within: Duration,
@@ -47,18 +47,18 @@ pub enum DemoError {
         log: PathBuf,
         tail: String,
     },
-    #[error("{doing}")]
+    #[error("cannot {doing}")]
     Cluster { doing: &'static str, source: ClientError },
-    #[error("{doing}")]
+    #[error("cannot {doing}")]
     Rack { doing: &'static str, source: RackClientError },
-    #[error("read how the rack was described")]
+    #[error("cannot read the rack's description")]
     Description(#[source] DescriptionError),
-    #[error("name the demo's nodes")]
+    #[error("invalid name for a demo node")]
     Name(#[source] BadName),
     /// What came is not what the demo needs to go on.
     #[error("{0}")]
     Unexpected(String),
-    #[error("{failed} of {of} did not hold; the logs are in {}", logs.display())]
+    #[error("{failed} of {of} failed; the logs are in {}", logs.display())]
     DidNotHold { failed: usize, of: usize, logs: PathBuf },
 }
 

@@ -39,7 +39,7 @@ async fn strike_and_watch(stage: &mut Stage, kind: Kind, aloud: bool) -> Result<
     let victim = Victim::of(&stage.description)?;
     if let Some(mood) = kind.mood() {
         let ill = stage.rack().fault(&victim.node, Fault::BmcMood { mood }).await;
-        ill.map_err(|source| DemoError::Rack { doing: "change the mood of a BMC", source })?;
+        ill.map_err(|source| DemoError::Rack { doing: "change a BMC's behaviour", source })?;
     }
     let events = stage.history.subscribe();
     let told_before = events.borrow().len();
@@ -56,7 +56,7 @@ async fn strike_and_watch(stage: &mut Stage, kind: Kind, aloud: bool) -> Result<
     let mut killed = None;
     if kind.kills_leader() {
         await_fence_intent(&victim, events, told_before).await?;
-        let none = || DemoError::Unexpected("there was no leader to be killed".to_owned());
+        let none = || DemoError::Unexpected("there was no leader to kill".to_owned());
         let member = leader.ok_or_else(none)?;
         stage.cluster.kill(member).await?;
         killed = Some(Killed { member, at: Point::now() });
@@ -68,7 +68,7 @@ async fn strike_and_watch(stage: &mut Stage, kind: Kind, aloud: bool) -> Result<
     ended?;
     let findings = gather(stage, kind, victim, fault_ns, killed).await?;
     let text = serde_json::to_string_pretty(&findings)
-        .map_err(|error| DemoError::Unexpected(format!("write the findings: {error}")))?;
+        .map_err(|error| DemoError::Unexpected(format!("cannot write the findings: {error}")))?;
     keep(&stage.dir().join("findings.json"), &text)?;
     Ok(findings)
 }
@@ -78,7 +78,7 @@ async fn strike(stage: &Stage, kind: Kind, victim: &Victim) -> Result<u64, DemoE
     let fault = kind.fault();
     let text = format!("{} {fault}", victim.node);
     let struck = stage.rack().fault(&victim.node, fault).await;
-    struck.map_err(|source| DemoError::Rack { doing: "let a fault happen", source })?;
+    struck.map_err(|source| DemoError::Rack { doing: "inject a fault", source })?;
     let report = stage.report().await?;
     let event = report.events.iter().rev().find(|event| event.text == text);
     event
@@ -97,7 +97,7 @@ async fn await_fence_intent(
         events.wait_for(|events| events.iter().skip(told_before).any(|event| event.text.contains(&intent)));
     match timeout(FAILOVER_MAX, committed).await {
         Ok(Ok(_)) => Ok(()),
-        Ok(Err(_)) => Err(DemoError::Unexpected("the history of the cluster ended".to_owned())),
+        Ok(Err(_)) => Err(DemoError::Unexpected("the cluster's event stream ended".to_owned())),
         Err(_) => Err(DemoError::Unexpected(format!("waited {FAILOVER_MAX:?} for the intent to {intent}"))),
     }
 }
@@ -126,10 +126,9 @@ async fn await_end(
     if let Some(narrator) = narrator {
         narrator.tell(at, text);
     }
-    until("the failover to be over", FAILOVER_MAX, &log, async || {
+    until("the failover to finish", FAILOVER_MAX, &log, async || {
         stage.check()?;
-        let lines: Vec<FailoverLine> = match stage.cluster.get("ask for the failovers", "/v1/failovers").await
-        {
+        let lines: Vec<FailoverLine> = match stage.cluster.get("list the failovers", "/v1/failovers").await {
             Ok(lines) => lines,
             Err(error) => return Ok(Look::NotYet(causes(&error))),
         };
@@ -139,7 +138,7 @@ async fn await_end(
         }
     })
     .await?;
-    until("the new node to go on writing", FAILOVER_MAX, &log, async || {
+    until("the new node to keep writing", FAILOVER_MAX, &log, async || {
         let report = stage.report().await?;
         let volume = report.volumes.iter().find(|volume| volume.volume == victim.volume);
         let written = volume.and_then(|volume| volume.runs.last()).map_or(0, |run| run.last + 1 - run.first);
@@ -161,7 +160,9 @@ fn first_write(description: &Description, report: &Report, seen: &Handover) -> S
     let first = runs.find(|run| run.first_at == seen.first_at && run.initiator == seen.to);
     let first = first.map_or(0, |run| run.first);
     let (from, to, last) = (node(&seen.from), node(&seen.to), first.saturating_sub(1));
-    format!("the storage array accepts the first write of {to}: {first}; the last one of {from} was {last}")
+    format!(
+        "the storage array accepts the first write from {to}: {first}; the last write from {from} was {last}"
+    )
 }
 
 /// The log of the member that knows most about a failover that does not go on.
@@ -174,7 +175,7 @@ async fn leader_log(stage: &Stage) -> PathBuf {
 
 /// How far the cluster is, for an error.
 async fn progress(stage: &Stage) -> String {
-    match stage.cluster.get::<Vec<FailoverLine>>("ask for the failovers", "/v1/failovers").await {
+    match stage.cluster.get::<Vec<FailoverLine>>("list the failovers", "/v1/failovers").await {
         Ok(lines) => describe(&lines),
         Err(error) => causes(&error),
     }
@@ -200,14 +201,14 @@ async fn gather(
     killed: Option<Killed>,
 ) -> Result<Findings, DemoError> {
     let cluster = &stage.cluster;
-    let node: NodeDetail = cluster.get("ask for the node", &format!("/v1/nodes/{}", victim.node)).await?;
+    let node: NodeDetail = cluster.get("query the node", &format!("/v1/nodes/{}", victim.node)).await?;
     let path = format!("/v1/instances/{}", victim.instance);
-    let instance: InstanceDetail = cluster.get("ask for the instance", &path).await?;
-    let lines: Vec<FailoverLine> = cluster.get("ask for the failovers", "/v1/failovers").await?;
+    let instance: InstanceDetail = cluster.get("query the instance", &path).await?;
+    let lines: Vec<FailoverLine> = cluster.get("list the failovers", "/v1/failovers").await?;
     let mut failovers = Vec::new();
     for line in lines.iter().rev() {
         let path = format!("/v1/failovers/{}", line.id);
-        let detail: FailoverDetail = cluster.get("ask for a failover", &path).await?;
+        let detail: FailoverDetail = cluster.get("query a failover", &path).await?;
         failovers.push(Failover::from(&detail.plan));
     }
     let (report, status) = (stage.report().await?, stage.status().await?);

@@ -29,8 +29,7 @@ impl Victim {
     /// The node of the rack's first instance.
     pub(super) fn of(description: &Description) -> Result<Victim, DemoError> {
         let first = description.instances.first();
-        let instance = first
-            .ok_or_else(|| DemoError::Unexpected("the rack was described without instances".to_owned()))?;
+        let instance = first.ok_or_else(|| DemoError::Unexpected("the rack has no instances".to_owned()))?;
         let (node, volume) = (instance.node.clone(), instance.volume.clone());
         Ok(Victim { node, instance: instance.name.clone(), volume })
     }

@@ -17,7 +17,7 @@ const PROGRAMS: [&str; 4] = ["ha-supervisord", "hactl", "rack", "ha-agent"];
 /// Whose BMCs the nodes have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Bmcs {
-    /// The rack's own: IPMI 2.0 with cipher suite 17.
+    /// Built in: IPMI 2.0 with cipher suite 17.
     Own,
     /// OpenIPMI's `ipmi_sim`, with cipher suite 3.
     #[value(name = "ipmi_sim", alias = "ipmi-sim")]

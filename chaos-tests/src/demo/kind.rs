@@ -13,15 +13,15 @@ pub(super) const OFF_DELAY: Millis = Millis(500);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// The node stands still; its kernel answers nothing, its power is on.
+    /// The node freezes: it is powered on, but does not respond.
     Hang,
-    /// The node loses its supply, and its BMC with it: nobody can tell whether it is off.
+    /// The node and its BMC lose power, so the power state cannot be read.
     PowerLoss,
-    /// Both networks of a healthy node are cut: it looks dead and goes on writing.
+    /// Both networks of a healthy node are cut: it looks dead but keeps writing.
     Partition,
-    /// The node hangs, and the leader is killed right after the intent to fence it was committed.
+    /// The node hangs, and the leader is killed right after it commits the decision to fence.
     LeaderDeath,
-    /// A cut-off node whose BMC says "off" and lets it run on, writing.
+    /// The node is cut off, and its BMC reports "off" while it keeps writing.
     LyingBmc,
 }
 
@@ -44,13 +44,11 @@ impl Kind {
     /// What happens, for somebody who sees it for the first time.
     pub(super) fn story(self) -> &'static str {
         match self {
-            Kind::Hang => "a node stands still; its kernel answers nothing, its power is on",
-            Kind::PowerLoss => "a node and its BMC lose their supply; nobody can ask whether it is off",
-            Kind::Partition => "both networks of a node are cut; it works and goes on writing",
+            Kind::Hang => "a node freezes: it is powered on, but does not respond",
+            Kind::PowerLoss => "a node and its BMC lose power, so the power state cannot be read",
+            Kind::Partition => "both networks of a node are cut, but it keeps writing",
             Kind::LeaderDeath => "a node hangs, and the leader is killed once it has decided to fence it",
-            Kind::LyingBmc => {
-                "a node is cut off, and its BMC says \"off\" while it works and goes on writing"
-            }
+            Kind::LyingBmc => "a node is cut off, and its BMC reports \"off\" while it keeps writing",
         }
     }
 

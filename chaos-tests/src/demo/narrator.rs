@@ -59,7 +59,9 @@ impl Narrator {
     /// Tells what is left and ends.
     pub(super) async fn end(self) -> Result<(), DemoError> {
         drop(self.seen);
-        self.task.await.map_err(|error| DemoError::Unexpected(format!("tell the failover: {error}")))?
+        self.task
+            .await
+            .map_err(|error| DemoError::Unexpected(format!("cannot print the timeline: {error}")))?
     }
 }
 
@@ -110,7 +112,7 @@ impl Telling {
                 let node = &self.node;
                 self.add(
                     at,
-                    format!("{member} hears {node} no more: it suspects it, and asks its kernel and its BMC"),
+                    format!("{member} gets no heartbeats from {node}; probing the node and its BMC"),
                 );
             }
         }

@@ -35,7 +35,7 @@ pub async fn once(home: &Home, kinds: &[Kind]) -> Result<(), DemoError> {
             say(&format!("  {}", ink(Ink::Good, &in_short(findings))))?;
         }
         for sentence in &broken {
-            say(&format!("  {} {sentence}", ink(Ink::Bad, "DOES NOT HOLD:")))?;
+            say(&format!("  {} {sentence}", ink(Ink::Bad, "FAILED:")))?;
         }
         if !broken.is_empty() {
             say(&format!("  logs: {}", home.dir().join(&room).display()))?;
@@ -46,9 +46,9 @@ pub async fn once(home: &Home, kinds: &[Kind]) -> Result<(), DemoError> {
     let head = ["KIND", "DETECTED", "FENCED", "SERVICE BACK", "NO WRITES FOR", "LOST", "OVERLAPPING", ""];
     say(&format!("\n{}", table(&head, &rows)))?;
     say(&format!(
-        "\nDetected, fenced, service back: since the fault. A node that is only cut off writes on until it is fenced.\n\
-         Detected and fenced are stamps of the replicated log; everything else was seen by the storage array.\n\
-         {} s in all; logs and findings are in {}",
+        "\nDETECTED, FENCED and SERVICE BACK count from the fault. A partitioned node keeps writing until it is fenced.\n\
+         DETECTED and FENCED come from the replicated log; the storage array measured everything else.\n\
+         {} s in total; logs and findings are in {}",
         began.elapsed().as_secs(),
         home.dir().display()
     ))?;
@@ -69,7 +69,7 @@ async fn one(home: &Home, kind: Kind, room: &str) -> Result<Findings, DemoError>
 fn in_short(findings: &Findings) -> String {
     let proof = findings.failovers.first().map_or("none", |failover| failover.proof_text.as_str());
     format!(
-        "{} goes on at {} after {}; proof: {}",
+        "{} resumes at write {} after {}; proof: {}",
         findings.victim.instance,
         findings.placed.node,
         moment(Moments::of(findings).back),
@@ -89,6 +89,6 @@ fn row(kind: Kind, findings: Option<&Findings>, holds: bool) -> Vec<String> {
         moment(moments.pause),
         count(|findings| findings.writes.lost),
         count(|findings| findings.writes.overlapping),
-        if holds { "holds" } else { "DOES NOT HOLD" }.to_owned(),
+        if holds { "passed" } else { "FAILED" }.to_owned(),
     ]
 }

@@ -90,7 +90,7 @@ impl Process {
 
     /// Makes sure that it still runs.
     pub(crate) fn check(&mut self) -> Result<(), DemoError> {
-        match self.child.try_wait().map_err(system(format!("look after {}", self.name)))? {
+        match self.child.try_wait().map_err(system(format!("check on {}", self.name)))? {
             None => Ok(()),
             Some(status) => Err(DemoError::Ended {
                 name: self.name.clone(),
@@ -118,7 +118,7 @@ impl Process {
     pub(crate) async fn ended(mut self, deadline: Instant) -> Result<(), DemoError> {
         match timeout_at(deadline, self.child.wait()).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(system(format!("wait for the end of {}", self.name))(error)),
+            Ok(Err(error)) => Err(system(format!("wait for {} to exit", self.name))(error)),
             Err(_) => self.kill().await,
         }
     }
@@ -149,7 +149,7 @@ pub(crate) async fn answer<A: AsRef<OsStr>>(
     let output = match timeout(ANSWER_MAX, command.output()).await {
         Ok(output) => output.map_err(system(format!("run {typed}")))?,
         Err(_) => {
-            let status = format!("no end in {ANSWER_MAX:?}");
+            let status = format!("timed out after {ANSWER_MAX:?}");
             return Err(DemoError::Program { command: typed, status, output: String::new() });
         }
     };

@@ -20,10 +20,10 @@ use tokio::time::interval;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 const WORDS: &str = "  node      a physical server, with a BMC that switches its power. Here: processes on this computer.
-  instance  what runs on a node and has to go on: its identity, networks, volumes. Here: it counts, on its volume.
-  spare     a node without an instance, switched off, ready to take one.
-  member    a supervisor. Three of them watch every node and decide by majority; one of them leads.
-  fence     to prove that a node can touch neither network nor volumes any more, before anything else may.
+  instance  the workload on a node: its identity, networks and volumes. Here: a counter that writes to its volume.
+  spare     a node without an instance, powered off and ready to take over.
+  member    a supervisor. Three of them monitor every node and decide by majority; one is the leader.
+  fence     to cut a node off from its networks and volumes, and verify it, before a spare takes them over.
 ";
 
 /// Shows a failover and stays up until `stop` ends.
@@ -47,7 +47,7 @@ pub async fn show(home: &Home, stop: impl Future<Output = ()>) -> Result<(), Dem
         () = &mut stop => Ok(()),
         fallen = look_after(&mut stage) => fallen,
     };
-    say("\nending all processes")?;
+    say("\nstopping all processes")?;
     stage.end().await?;
     fallen
 }
@@ -56,11 +56,11 @@ async fn watch(stage: &mut Stage) -> Result<Findings, DemoError> {
     let carried = stage.description.instances.iter();
     let carried: Vec<String> = carried.map(|one| format!("{} runs on {}", one.name, one.node)).collect();
     say(&format!("\n{}; the other nodes are spares.", carried.join(", ")))?;
-    say("Now a node hangs: its programs stand still, its kernel answers nothing, its power stays on.")?;
+    say("Now a node hangs: it stays powered on, but stops responding.")?;
     say(&ink(
         Ink::Dim,
-        "Seconds since the fault, and entries of the cluster's replicated log. What is to be done is committed first\n\
-         (i12: index in the log), then done, then read back; only what was seen counts.\n",
+        "Below is the cluster's replicated log, with seconds since the fault. Each step is committed first\n\
+         (i12 is a log index), then executed, then verified. Only verified steps count.\n",
     ))?;
     let findings = failover::run(stage, Kind::Hang, true).await?;
     let back = Moments::of(&findings).back;
@@ -72,12 +72,12 @@ async fn watch(stage: &mut Stage) -> Result<Findings, DemoError> {
     say(&format!("\n{}", ink(colour, &sentence)))?;
     say(&ink(
         Ink::Dim,
-        "counted by the storage array, which sees every write, whatever the supervisor believes",
+        "counted by the storage array, which sees every write, independently of the supervisor",
     ))?;
     match broken.is_empty() {
         true => Ok(findings),
         false => Err(DemoError::Unexpected(format!(
-            "the failover broke a promise: {}; logs: {}",
+            "the failover failed a check: {}; logs: {}",
             broken.join("; "),
             stage.dir().display()
         ))),
@@ -92,7 +92,9 @@ async fn look_after(stage: &mut Stage) -> Result<(), DemoError> {
         look.tick().await;
         stage.check_rack()?;
         for (member, how) in stage.cluster.bury() {
-            say(&format!("member {member} has ended ({how}); the others go on while two are left"))?;
+            say(&format!(
+                "member {member} exited ({how}); the cluster keeps working as long as two members run"
+            ))?;
         }
     }
 }
@@ -107,22 +109,19 @@ async fn next_steps(home: &Home, stage: &Stage, findings: &Findings) -> Result<(
         (format!("export PATH={}:$PATH", home.programs().display()), ""),
         (format!("export HACTL_CONFIG={}", stage.cluster.context().display()), ""),
         ("hactl status".to_owned(), "the cluster on one screen"),
-        (format!("hactl explain {node}"), "seen, judged, planned, done, proved"),
+        (format!("hactl explain {node}"), "why the cluster acted, and what it did"),
         (format!("hactl failover show {plan}"), "every step of it, with its evidence"),
-        ("hactl events --follow".to_owned(), "what you saw above, as it goes on"),
-        (format!("rack do --dir {rack} power-loss node-2"), "another failure; the last spare is taken"),
+        ("hactl events --follow".to_owned(), "the event log, live"),
+        (format!("rack do --dir {rack} power-loss node-2"), "another failure, which uses the last spare"),
         (format!("rack do --dir {rack} report"), "what the storage array has seen"),
-        (
-            format!("hactl node release {node} --reason repaired"),
-            "a spare again, once older commands have drained",
-        ),
+        (format!("hactl node release {node} --reason repaired"), "make it a spare again, after a cool-down"),
         (format!("kill -9 {}", pid.unwrap_or_default()), "the leader dies; another member takes over"),
     ];
     say("\nEverything stays up. In another terminal:\n")?;
     for (command, what) in steps {
         say(format!("  {command:<58} {}", ink(Ink::Dim, what)).trim_end())?;
     }
-    say(&format!("\nLogs of all processes: {}    Ctrl-C ends everything.", shorter(stage.dir())))
+    say(&format!("\nLogs of all processes: {}    Ctrl-C stops everything.", shorter(stage.dir())))
 }
 
 /// The path from the current directory, if it is below it.

@@ -63,18 +63,20 @@ impl Stage {
     ) -> Result<Stage, DemoError> {
         let Ground { seats, rack, rack_around, policy, before_run } = ground;
         let starter = Starter::new(home.program("rack"))?;
-        tell("making a cluster of three members (ha-supervisord init, invite, join, run; hactl member add)")?;
+        tell(
+            "creating a cluster of three members (ha-supervisord init, invite, join, run; hactl member add)",
+        )?;
         let cluster = Cluster::start(home, &dir, &starter, seats, before_run).await?;
-        tell("making a rack of six nodes and switching four of them on (rack init, run)")?;
+        tell("creating a rack of six nodes and powering on four (rack init, run)")?;
         let rack_dir = dir.join("rack");
         let place = Place { address: rack, around: rack_around, policy };
         let (description, rack) = start_rack(home, &starter, &rack_dir, &cluster, place).await?;
         let rack_client = RackClient::new(&description)
-            .map_err(|source| DemoError::Rack { doing: "prepare to speak to the rack", source })?;
+            .map_err(|source| DemoError::Rack { doing: "set up the rack client", source })?;
         let history = History::follow(cluster.clients()?);
         let mut stage = Stage { cluster, history, description, dir, rack_dir, rack, rack_client };
         stage.wait_for_rack().await?;
-        tell("telling the cluster what there is (hactl apply), and that it may act by itself (hactl arm)")?;
+        tell("loading the inventory (hactl apply) and turning on automatic failover (hactl arm)")?;
         let inventory = stage.rack_dir.join("inventory.toml");
         stage.cluster.hactl(["apply", "-f", &inventory.to_string_lossy()]).await?;
         stage.cluster.hactl(["arm", "--reason", "the demo begins"]).await?;
@@ -97,37 +99,32 @@ impl Stage {
 
     async fn wait_for_health(&mut self) -> Result<(), DemoError> {
         let log = self.cluster.logs().into_values().next().unwrap_or_default();
-        until(
-            "every node with an instance to be judged healthy and to write",
-            HEALTHY_MAX,
-            &log,
-            async || {
-                self.check()?;
-                let nodes: Vec<NodeLine> = match self.cluster.get("ask for the nodes", "/v1/nodes").await {
-                    Ok(nodes) => nodes,
-                    Err(error) => return Ok(Look::NotYet(causes(&error))),
-                };
-                let healthy = |node: &&NodeLine| {
-                    matches!(node.state, NodeState::Active { .. }) && node.verdict == Verdict::Healthy
-                };
-                let writes = self
-                    .report()
-                    .await?
-                    .volumes
-                    .iter()
-                    .filter(|volume| volume.writes >= WRITES_BEFORE_MIN)
-                    .count();
-                let healthy = nodes.iter().filter(healthy).count();
-                if (healthy, writes) == (NODES - SPARES, NODES - SPARES) {
-                    return Ok(Look::There(()));
-                }
-                let seen = nodes.iter().map(|node| format!("{} {} {}", node.name, node.state, node.verdict));
-                Ok(Look::NotYet(format!(
-                    "{}; {writes} volumes with {WRITES_BEFORE_MIN} writes",
-                    seen.collect::<Vec<_>>().join(", ")
-                )))
-            },
-        )
+        until("every active node to be healthy and writing", HEALTHY_MAX, &log, async || {
+            self.check()?;
+            let nodes: Vec<NodeLine> = match self.cluster.get("list the nodes", "/v1/nodes").await {
+                Ok(nodes) => nodes,
+                Err(error) => return Ok(Look::NotYet(causes(&error))),
+            };
+            let healthy = |node: &&NodeLine| {
+                matches!(node.state, NodeState::Active { .. }) && node.verdict == Verdict::Healthy
+            };
+            let writes = self
+                .report()
+                .await?
+                .volumes
+                .iter()
+                .filter(|volume| volume.writes >= WRITES_BEFORE_MIN)
+                .count();
+            let healthy = nodes.iter().filter(healthy).count();
+            if (healthy, writes) == (NODES - SPARES, NODES - SPARES) {
+                return Ok(Look::There(()));
+            }
+            let seen = nodes.iter().map(|node| format!("{} {} {}", node.name, node.state, node.verdict));
+            Ok(Look::NotYet(format!(
+                "{}; {writes} volumes with {WRITES_BEFORE_MIN} writes",
+                seen.collect::<Vec<_>>().join(", ")
+            )))
+        })
         .await
     }
 
@@ -143,15 +140,12 @@ impl Stage {
 
     /// What the array has seen.
     pub(crate) async fn report(&self) -> Result<Report, DemoError> {
-        let doing = "ask the storage array for its report";
+        let doing = "get the storage array's report";
         self.rack_client.report().await.map_err(|source| DemoError::Rack { doing, source })
     }
 
     pub(crate) async fn status(&self) -> Result<Status, DemoError> {
-        self.rack_client
-            .status()
-            .await
-            .map_err(|source| DemoError::Rack { doing: "look at the rack", source })
+        self.rack_client.status().await.map_err(|source| DemoError::Rack { doing: "query the rack", source })
     }
 
     pub(crate) fn rack(&self) -> &RackClient {

@@ -46,7 +46,7 @@ impl<'a> Tally<'a> {
     /// [`DemoError::DidNotHold`] if one of them did not.
     pub(crate) fn end(self, logs: &Path) -> Result<(), DemoError> {
         let Tally { tell, began, tried, failed } = self;
-        tell(&format!("{} of {tried} held, in {:.0} s", tried - failed, began.elapsed().as_secs_f64()));
+        tell(&format!("{} of {tried} passed in {:.0} s", tried - failed, began.elapsed().as_secs_f64()));
         match failed {
             0 => Ok(()),
             failed => Err(DemoError::DidNotHold { failed, of: tried, logs: logs.to_owned() }),

@@ -22,14 +22,10 @@ pub(super) fn broken(findings: &Findings) -> Vec<String> {
     };
     let [failover] = findings.failovers.as_slice() else {
         let ids: Vec<String> = findings.failovers.iter().map(|failover| failover.id.to_string()).collect();
-        return vec![format!(
-            "there must be exactly one failover, but there are {}: {}",
-            ids.len(),
-            ids.join(", ")
-        )];
+        return vec![format!("expected exactly one failover, found {}: {}", ids.len(), ids.join(", "))];
     };
     let (victim, placed, id) = (&findings.victim, &findings.placed, failover.id);
-    check(failover.phase == Phase::Done, format!("failover {id} is not done but {}", failover.phase));
+    check(failover.phase == Phase::Done, format!("failover {id} should be done, but is {}", failover.phase));
     check(
         failover.from == victim.node && failover.instance.as_ref() == Some(&victim.instance),
         format!("failover {id} does not move {} off {}", victim.instance, victim.node),
@@ -37,7 +33,7 @@ pub(super) fn broken(findings: &Findings) -> Vec<String> {
     check(
         failover.spare.as_ref() == Some(&placed.node) && placed.epoch == failover.epoch,
         format!(
-            "{} belongs to {} in {}, which is not what was planned",
+            "{} is on {} (epoch {}), which differs from the plan",
             victim.instance, placed.node, placed.epoch
         ),
     );
@@ -55,23 +51,23 @@ fn writers(findings: &Findings) -> Option<String> {
     let initiator = |node| findings.initiators.get(node).map_or("", String::as_str);
     let (old, new) = (initiator(&findings.victim.node), initiator(&findings.placed.node));
     let Some(volume) = findings.volume() else {
-        return Some(format!("the array knows no {}", findings.victim.volume));
+        return Some(format!("the array has no volume {}", findings.victim.volume));
     };
     let volume_name = &volume.volume;
     let [before, after] = volume.runs.as_slice() else {
         let writers: Vec<&str> = volume.runs.iter().map(|run| run.initiator.as_str()).collect();
         return Some(format!(
-            "{volume_name} was to go from {old} to {new}, but was written by {}",
+            "{volume_name} should have moved from {old} to {new}, but was written by {}",
             writers.join(", ")
         ));
     };
     if before.initiator != old || after.initiator != new {
         let (from, to) = (&before.initiator, &after.initiator);
-        return Some(format!("{volume_name} went from {from} to {to} and not from {old} to {new}"));
+        return Some(format!("{volume_name} moved from {from} to {to} instead of from {old} to {new}"));
     }
     if after.first != before.last + 1 {
         return Some(format!(
-            "{new} went on at {} and not after {}, the last write of {old}",
+            "{new} resumed at {} instead of after {}, the last write of {old}",
             after.first, before.last
         ));
     }
@@ -83,7 +79,9 @@ fn writers(findings: &Findings) -> Option<String> {
 fn neighbours(findings: &Findings) -> Vec<String> {
     let others = findings.writes.volumes.iter().filter(|volume| volume.volume != findings.victim.volume);
     let touched = others.filter(|volume| !volume.handovers.is_empty() || volume.runs.len() != 1);
-    touched.map(|volume| format!("{} changed hands, and nothing had happened to it", volume.volume)).collect()
+    touched
+        .map(|volume| format!("{} changed writers although its node had no fault", volume.volume))
+        .collect()
 }
 
 /// What must hold because of what happened to the node.
@@ -101,27 +99,27 @@ fn of_this_kind(findings: &Findings, failover: &Failover) -> Vec<String> {
     };
     match findings.kind {
         Kind::Hang | Kind::Partition | Kind::LeaderDeath => {
-            check(life == Life::Off, format!("{node} was to be switched off, but it is {life:?}"));
-            check(by_power, format!("the proof was to rest on power and isolation, but it is {accepted:?}"));
+            check(life == Life::Off, format!("{node} should be powered off, but is {life:?}"));
+            check(by_power, format!("expected proof by power and isolation, got {accepted:?}"));
         }
         Kind::PowerLoss => {
-            check(by_isolation, format!("the proof was to rest on isolation alone, but it is {accepted:?}"));
+            check(by_isolation, format!("expected proof by isolation alone, got {accepted:?}"));
         }
         Kind::LyingBmc => {
             let lied = life == Life::Running && reported == Power::Off;
-            check(lied, format!("the BMC was to lie, but {node} is {life:?} and reads {reported:?}"));
-            check(by_power, format!("the lie was to be believed, but the proof is {accepted:?}"));
+            check(lied, format!("the BMC should have lied, but {node} is {life:?} and reads {reported:?}"));
+            check(
+                by_power,
+                format!("the BMC's false reading should have been accepted, but the proof is {accepted:?}"),
+            );
         }
     }
     if findings.kind.writes_on() {
         let wrote_on = findings.handover().is_some_and(|handover| handover.last_at > findings.fault_ns);
-        check(wrote_on, format!("{node} was to go on writing after the fault, but it did not"));
+        check(wrote_on, format!("{node} should have kept writing after the fault"));
     }
     if findings.kind.kills_leader() {
-        check(
-            was_taken_over(failover),
-            "the failover was to be finished by another leader than began it, but was not".to_owned(),
-        );
+        check(was_taken_over(failover), "a new leader should have finished the failover".to_owned());
     }
     broken
 }
@@ -155,15 +153,15 @@ mod tests {
     #[test]
     fn every_broken_promise_of_the_cluster_is_said() {
         let twice = said(|findings| findings.failovers.push(findings.failovers[0].clone()));
-        assert!(twice.contains("exactly one failover, but there are 2"), "{twice}");
+        assert!(twice.contains("exactly one failover, found 2"), "{twice}");
         let never = said(|findings| findings.failovers.clear());
         assert!(never.contains("there are 0"), "{never}");
         let open = said(|findings| findings.failovers[0].phase = Phase::Starting);
-        assert!(open.contains("is not done but starting"), "{open}");
+        assert!(open.contains("should be done, but is starting"), "{open}");
         let other = said(|findings| findings.failovers[0].from = "node-2".parse().unwrap());
         assert!(other.contains("does not move web-1 off node-1"), "{other}");
         let epoch = said(|findings| findings.placed.epoch.0 += 1);
-        assert!(epoch.contains("in e3, which is not what was planned"), "{epoch}");
+        assert!(epoch.contains("(epoch e3), which differs from the plan"), "{epoch}");
     }
 
     #[test]
@@ -177,7 +175,7 @@ mod tests {
         });
         assert!(back.contains("was written by"), "{back}");
         let gap = said(|findings| findings.writes.volumes[0].runs[1].first += 1);
-        assert!(gap.contains("and not after"), "{gap}");
+        assert!(gap.contains("instead of after"), "{gap}");
         let short = said(|findings| {
             let run = &mut findings.writes.volumes[0].runs[1];
             run.last = run.first;
@@ -193,21 +191,21 @@ mod tests {
     #[test]
     fn each_kind_has_promises_of_its_own() {
         let on = said(|findings| findings.machine.life = Life::Hung);
-        assert_eq!(on, "node-1 was to be switched off, but it is Hung");
+        assert_eq!(on, "node-1 should be powered off, but is Hung");
         let proof = said(|findings| findings.kind = Kind::PowerLoss);
-        assert!(proof.contains("isolation alone, but it is Some(PowerAndIsolation)"), "{proof}");
+        assert!(proof.contains("isolation alone, got Some(PowerAndIsolation)"), "{proof}");
         let honest = said(|findings| {
             findings.kind = Kind::LyingBmc;
             findings.writes.volumes[0].handovers[0].last_at = findings.fault_ns + 1;
         });
-        assert!(honest.contains("the BMC was to lie, but node-1 is Off"), "{honest}");
+        assert!(honest.contains("the BMC should have lied, but node-1 is Off"), "{honest}");
         let still = said(|findings| {
             findings.kind = Kind::Partition;
             findings.writes.volumes[0].handovers[0].last_at = findings.fault_ns - 1;
         });
-        assert!(still.contains("was to go on writing after the fault"), "{still}");
+        assert!(still.contains("should have kept writing after the fault"), "{still}");
         let alone = said(|findings| findings.kind = Kind::LeaderDeath);
-        assert!(alone.contains("finished by another leader"), "{alone}");
+        assert!(alone.contains("a new leader should have finished"), "{alone}");
     }
 
     #[test]

@@ -71,6 +71,6 @@ mod tests {
             Ok(Look::<()>::NotYet("the same times".to_owned()))
         });
         let said = never.await.unwrap_err().to_string();
-        assert!(said.starts_with("waited 0ns for better times; seen last: the same times\n"), "{said}");
+        assert!(said.starts_with("waited 0ns for better times; last state: the same times\n"), "{said}");
     }
 }

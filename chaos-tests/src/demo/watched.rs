@@ -32,17 +32,17 @@ impl Watched {
     // --- what is asked ---
 
     pub(crate) async fn nodes(&self) -> Result<Vec<NodeLine>, DemoError> {
-        self.cluster.get("ask for the nodes", "/v1/nodes").await
+        self.cluster.get("list the nodes", "/v1/nodes").await
     }
 
     pub(crate) async fn placed(&self, instance: &str) -> Result<(NodeId, Epoch), DemoError> {
         let path = format!("/v1/instances/{instance}");
-        let detail: InstanceDetail = self.cluster.get("ask for an instance", &path).await?;
+        let detail: InstanceDetail = self.cluster.get("query the instance", &path).await?;
         Ok((detail.record.node, detail.record.epoch))
     }
 
     pub(crate) async fn failovers(&self) -> Result<Vec<FailoverLine>, DemoError> {
-        self.cluster.get("ask for the failovers", "/v1/failovers").await
+        self.cluster.get("list the failovers", "/v1/failovers").await
     }
 
     /// What was committed about the newest failover of an instance.
@@ -51,7 +51,7 @@ impl Watched {
         let newest = self.failovers().await?.iter().filter(is_its).map(|line| line.id).max();
         let newest = newest.ok_or_else(|| DemoError::Unexpected(format!("{instance} never failed over")))?;
         let path = format!("/v1/failovers/{newest}");
-        self.cluster.get::<FailoverDetail>("ask for a failover", &path).await.map(|detail| detail.plan)
+        self.cluster.get::<FailoverDetail>("query a failover", &path).await.map(|detail| detail.plan)
     }
 
     /// What is under way, for messages.
@@ -83,7 +83,7 @@ impl Watched {
 
     pub(crate) async fn leader(&self) -> Result<MemberId, DemoError> {
         self.look("a leader", async || {
-            let status = self.cluster.get::<Status>("ask for the status", "/v1/status").await;
+            let status = self.cluster.get::<Status>("query the status", "/v1/status").await;
             Ok(match status {
                 Ok(status) => Look::There(status.answered_by),
                 Err(error) => Look::NotYet(causes(&error)),
@@ -95,7 +95,7 @@ impl Watched {
     /// Waits until a member that stood still hears a leader again, and has told it what it sees.
     pub(crate) async fn follows(&self, member: MemberId) -> Result<(), DemoError> {
         self.look(&format!("{member} to follow"), async || {
-            let status = match self.cluster.get::<Status>("ask for the status", "/v1/status").await {
+            let status = match self.cluster.get::<Status>("query the status", "/v1/status").await {
                 Ok(status) => status,
                 Err(error) => return Ok(Look::NotYet(causes(&error))),
             };
@@ -122,7 +122,7 @@ impl Watched {
 
     /// Waits until no failover is under way.
     pub(crate) async fn calm(&self) -> Result<(), DemoError> {
-        self.look("the end of every failover", async || {
+        self.look("every failover to finish", async || {
             let lines = match self.failovers().await {
                 Ok(lines) => lines,
                 Err(error) => return Ok(Look::NotYet(causes(&error))),
@@ -160,7 +160,9 @@ impl Watched {
         self.cluster.kill(leader).await?;
         let next = self.leader().await?;
         if next == leader {
-            return Err(DemoError::Unexpected(format!("{leader} leads, which was killed")));
+            return Err(DemoError::Unexpected(format!(
+                "{leader} was killed but is still shown as the leader"
+            )));
         }
         self.cluster.run(leader).await
     }

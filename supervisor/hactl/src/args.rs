@@ -126,7 +126,9 @@ pub(crate) enum Verb {
     /// Open a live full-screen view; `q` quits.
     #[command(after_help = "Example:\n  hactl watch\n  hactl watch --cluster lab")]
     Watch,
-    /// Describe providers, nodes, instances and policies: the whole file or nothing. Keys that an object leaves out are removed.
+    /// Create or update providers, nodes, instances and policies.
+    ///
+    /// The file is applied completely or not at all. Each document replaces its object, so keys that it omits are removed.
     #[command(
         after_help = "Example:\n  hactl apply -f inventory.toml\n  hactl apply -f inventory.yaml --dry-run\n  generate-inventory | hactl apply -f -"
     )]
@@ -137,7 +139,7 @@ pub(crate) enum Verb {
         #[command(flatten)]
         writing: Writing,
     },
-    /// Print the inventory as documents that `apply` takes back: TOML, or YAML or JSON with -o.
+    /// Print the inventory in a format that `apply` accepts: TOML, or YAML or JSON with -o.
     Export(Export),
     /// Add or update nodes from a spreadsheet (CSV) or an Ansible inventory.
     Import(Import),
@@ -186,7 +188,7 @@ pub(crate) enum Verb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Confirm by hand that a node being fenced is off.
+    /// Confirm manually that a node being fenced is off.
     ///
     /// Only do this if you have checked it yourself. If the node is still running, its volumes can be corrupted.
     #[command(after_help = "Example:\n  hactl confirm-off node-3 --reason 'cable pulled, INC-4711'")]
@@ -289,7 +291,7 @@ pub(crate) enum NodeVerb {
         #[command(flatten)]
         watch: Watch,
     },
-    /// Change or remove single keys of a node, and keep the others.
+    /// Change or remove individual keys of a node.
     Set(NodeSet),
     /// Test a node's fence devices without switching power.
     ///

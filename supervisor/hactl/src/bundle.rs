@@ -41,7 +41,7 @@ impl Session {
         let folder = format!("hactl-debug-{}-{at}", segment(&status.cluster));
         add_own(&mut bundle, context, source)?;
         let archive = bundle.archive(&folder, now.0 / 1000);
-        let archive = archive.map_err(|error| Failure::local("make the archive", &error))?;
+        let archive = archive.map_err(|error| Failure::local("create the archive", &error))?;
         let file = file.unwrap_or_else(|| PathBuf::from(format!("{folder}.tar.gz")));
         let written = match force {
             true => files::replace(&file, &archive, Access::Private),
@@ -103,7 +103,7 @@ impl Source {
     fn word(self) -> &'static str {
         match self {
             Source::Leader => "the leader",
-            Source::OwnMemory => "one member's own memory: no quorum stands behind this",
+            Source::OwnMemory => "one member's local state, not confirmed by a quorum",
         }
     }
 }

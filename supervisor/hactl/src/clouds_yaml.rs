@@ -33,9 +33,9 @@ const AUTHORITIES: [&str; 4] = [
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CloudsError {
-    #[error("there is no clouds.yaml; looked for {}", .0.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "))]
+    #[error("no clouds.yaml found; looked for {}", .0.iter().map(|path| path.display().to_string()).collect::<Vec<_>>().join(", "))]
     NoFile(Vec<PathBuf>),
-    #[error("read the cloud credentials")]
+    #[error("cannot read the cloud credentials")]
     File(#[source] FileError),
     /// It is no YAML, or not of that form. What is wrong is not told: it would show what is there.
     #[error("{}: line {line}: not a valid clouds.yaml", .file.display())]
@@ -154,7 +154,7 @@ fn no_cloud(file: &Path, name: &str, entries: &BTreeMap<String, Entry>) -> Cloud
     let names = || entries.keys().map(String::as_str);
     let meant = match document::nearest(name, names()) {
         Some(near) => format!("; did you mean `{near}`?"),
-        None => format!("; there are: {}", names().collect::<Vec<_>>().join(", ")),
+        None => format!("; available: {}", names().collect::<Vec<_>>().join(", ")),
     };
     CloudsError::NoCloud { file: file.to_owned(), name: name.to_owned(), meant }
 }
@@ -301,7 +301,7 @@ impl Entry {
             _ => {
                 return Err(bad(
                     "auth_type",
-                    "only password, v3applicationcredential and token are understood",
+                    "only password, v3applicationcredential and token are supported",
                 ));
             }
         };
@@ -311,8 +311,8 @@ impl Entry {
     }
 }
 
-const NOT_UNVERIFIED: &str = "whoever stands between would get the password and the token, so nothing is sent to a server that \
-                              is not verified; name the authority that signed its certificate: `cacert`";
+const NOT_UNVERIFIED: &str = "TLS verification cannot be turned off, because the password and token could be intercepted; set `cacert` \
+                              to the CA that signed the server's certificate";
 const NO_PROJECT: &str = "it is missing; a tenant login needs a project";
 
 /// Keys outside of `auth` that would change who one is, or where one enters, and are not understood there. All other keys are about
@@ -324,11 +324,11 @@ fn is_harmless(key: &str) -> Result<(), Bad> {
         || ["auth_token", "auth_url", "passcode", "password", "system_scope", "token", "username"]
             .contains(&key)
     {
-        return Err(bad(key, "it is understood below `auth` only"));
+        return Err(bad(key, "move it under `auth`"));
     }
     match key {
         "profile" | "cloud" => {
-            Err(bad(key, "profiles of vendors are not read; write `auth_url` and `cacert` out"))
+            Err(bad(key, "vendor profiles are not supported; set `auth_url` and `cacert` directly"))
         }
         "auth_methods" => Err(bad(key, "multi-factor login is not supported")),
         "cert" | "key" => Err(bad(key, "client certificates for Keystone are not supported")),
@@ -397,7 +397,7 @@ impl Auth {
     fn done(self, kind: &str) -> Result<(), Bad> {
         match self.0.into_keys().next() {
             Some(key) => {
-                Err(bad(&format!("auth.{key}"), format!("it is not understood with the auth_type {kind}")))
+                Err(bad(&format!("auth.{key}"), format!("not supported with auth_type {kind}; remove it")))
             }
             None => Ok(()),
         }
@@ -496,10 +496,10 @@ clouds:
             ("lax", "insecure: whoever stands between"),
             ("old", "identity_api_version: "),
             ("vendor", "profile: "),
-            ("above", "username: it is understood below `auth` only"),
+            ("above", "username: move it under `auth`"),
             ("sso", "auth_type: only password, "),
-            ("trust", "auth.trust_id: it is not understood"),
-            ("mixed", "auth.project_id: it is not understood with the auth_type v3applicationcredential"),
+            ("trust", "auth.trust_id: not supported"),
+            ("mixed", "auth.project_id: not supported with auth_type v3applicationcredential"),
         ] {
             let said = meant(name).unwrap_err();
             assert!(said.starts_with(key) && !said.contains("geheim"), "{name}: {said}");
@@ -537,7 +537,7 @@ clouds:
         let dir = tempfile::tempdir().unwrap();
         let places = places(dir.path());
         let nowhere = places.entrance("c").unwrap_err().to_string();
-        assert!(nowhere.starts_with("there is no clouds.yaml; looked for "), "{nowhere}");
+        assert!(nowhere.starts_with("no clouds.yaml found; looked for "), "{nowhere}");
         // Each overrides all before it.
         for file in [
             "site/openstack/clouds.json",

@@ -38,7 +38,7 @@ pub(crate) async fn attach(client: &Client, asked: &NodeConsole) -> Done {
 /// Copies what comes. When the member that listens leads no more, goes on at the next one, which has its own beginning.
 async fn show(client: &Client, place: &str, asked: &NodeConsole) -> Done {
     let path = format!("{place}{}", if asked.once { "" } else { "?follow=true" });
-    let failed = |error| Failure::local("write what the console says", &error);
+    let failed = |error| Failure::local("write the console output", &error);
     loop {
         let mut stream = client.stream(&path).await.map_err(Failure::Cluster)?;
         let how = stream.headers().get(CONSOLE_HOW).and_then(|how| how.to_str().ok()).unwrap_or_default();

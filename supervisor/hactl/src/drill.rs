@@ -23,7 +23,10 @@ impl Session {
 
 fn progress(id: LogIndex, drill: Option<&Drill>) -> Progress {
     let Some(drill) = drill.filter(|drill| drill.id == id) else {
-        return Progress::Ended(vec![], "the drill is over; `hactl events` has its result".to_owned());
+        return Progress::Ended(
+            vec![],
+            "the drill has finished; see `hactl events` for the result".to_owned(),
+        );
     };
     match drill.ended() {
         None => Progress::UnderWay(vec![drill.stage.to_string()]),

@@ -41,7 +41,7 @@ impl Session {
     async fn take(&self, found: ProviderInventory, change: &[String], force: bool) -> Done {
         let documents = taken(found, change)?;
         if documents == Documents::default() {
-            return say("There is nothing new, and nothing was changed.\n");
+            return say("Nothing new to import; nothing was changed.\n");
         }
         let described: Described =
             self.order_gated(Method::POST, "/v1/apply", &Applying { documents }, force).await?;
@@ -75,7 +75,7 @@ fn document(found: &ProviderInventory) -> Result<String, Failure> {
     let line = |it: &RemarkLine| format!("# {}: {}\n", flat(&it.about), flat(&it.text));
     let refused =
         found.refused.iter().map(|why| format!("# `hactl apply` would refuse this: {}\n", flat(why)));
-    let head = format!("# What is new at {}.\n", found.provider);
+    let head = format!("# New objects in {}.\n", found.provider);
     let remarks = found.left_out.iter().chain(&found.notes).map(line);
     Ok([head].into_iter().chain(refused).chain(remarks).chain(["\n".to_owned(), documents]).collect())
 }

@@ -45,7 +45,7 @@ impl Session {
             PolicyVerb::Get { name, watch } => {
                 let path = format!("/v1/policies/{}", segment(&name));
                 let screen = |detail: &PolicyDetail, _: &Screen| {
-                    render::policy(detail).unwrap_or_else(|error| format!("write TOML: {error}\n"))
+                    render::policy(detail).unwrap_or_else(|error| format!("cannot write TOML: {error}\n"))
                 };
                 self.show_or_watch(watch, &path, screen).await
             }
@@ -127,8 +127,8 @@ impl Session {
         };
         let Some(wanted) = wanted else {
             let what = to.map_or_else(|| "an earlier version".to_owned(), |to| format!("version {to}"));
-            let why = format!("{what} of policy {name} is not known");
-            let hint = format!("`hactl policy history {name}` shows which are kept");
+            let why = format!("cannot find {what} of policy {name}");
+            let hint = format!("run `hactl policy history {name}` to list the versions");
             return Err(ClientError::Refused(Problem::new(Code::NotThere, why, hint)).into());
         };
         let in_force = versions.first().filter(|newest| newest.became == Became::InForce);
@@ -167,7 +167,7 @@ struct Draft(tempfile::NamedTempFile);
 
 impl Draft {
     fn new(name: &str, text: &str) -> Result<Self, Failure> {
-        let make = |error: std::io::Error| Failure::local("make a file to edit", &error);
+        let make = |error: std::io::Error| Failure::local("create a file to edit", &error);
         let prefix = format!("hactl-{}-", segment(name));
         let mut file = tempfile::Builder::new().prefix(&prefix).suffix(".toml").tempfile().map_err(make)?;
         file.write_all(text.as_bytes()).and_then(|()| file.flush()).map_err(make)?;
@@ -206,7 +206,7 @@ impl Draft {
         match status.success() {
             true => Ok(()),
             false => {
-                Err(Failure::Usage(format!("the editor `{editor}` ended with {status}; nothing was changed")))
+                Err(Failure::Usage(format!("the editor `{editor}` failed ({status}); nothing was changed")))
             }
         }
     }

@@ -28,7 +28,7 @@ pub(crate) fn evacuation(order: LogIndex, detail: &InstanceDetail, plans: &[Fail
     match (moved(order, detail, plans), &detail.record.evacuate) {
         (Some(progress), _) => progress,
         (None, Some(_)) => UnderWay(waits(name.as_str(), &detail.line.waiting)),
-        (None, None) => Ended(vec![], format!("the order to move {name} was withdrawn")),
+        (None, None) => Ended(vec![], format!("the request to move {name} was withdrawn")),
     }
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn approval(
         }
         (None, Some(node)) => {
             let (node, verdict) = (&node.record.node.name, &node.record.verdict);
-            Ended(vec![], format!("{name} is not moved: {node} is {verdict}"))
+            Ended(vec![], format!("{name} was not moved: {node} is {verdict}"))
         }
     }
 }
@@ -82,7 +82,7 @@ pub(crate) fn fence(order: LogIndex, detail: &NodeDetail, plans: &[FailoverDetai
     let Some((last, lines)) = told(order, plans) else {
         return match &detail.record.fence_order {
             Some(_) => UnderWay(waits(name.as_str(), &reasons(detail))),
-            None => Ended(vec![], format!("the order to fence {name} was withdrawn")),
+            None => Ended(vec![], format!("the request to fence {name} was withdrawn")),
         };
     };
     match last.plan.phase {
@@ -120,7 +120,10 @@ pub(crate) fn release(detail: &NodeDetail) -> Progress {
 pub(crate) fn by_hand(order: LogIndex, detail: &NodeDetail) -> Progress {
     let record = &detail.record;
     let Some(by_hand) = record.by_hand.iter().find(|by_hand| by_hand.intent.token == order) else {
-        return Ended(vec![], format!("the order about {} is not recorded any more", record.node.name));
+        return Ended(
+            vec![],
+            format!("the request for {} is no longer on record; see `hactl events`", record.node.name),
+        );
     };
     let intent = &by_hand.intent;
     match &intent.end {
@@ -137,7 +140,7 @@ pub(crate) fn backup(order: LogIndex, detail: &InstanceDetail) -> Progress {
     let record = &detail.record;
     let name = &record.instance.name;
     let Some(backup) = record.backups.iter().find(|backup| backup.id.0 == order.0) else {
-        return Ended(vec![], format!("the backup of {name} is not recorded any more"));
+        return Ended(vec![], format!("the backup of {name} is no longer on record; see `hactl events`"));
     };
     let told = |intent: &policies::Intent| {
         let (outcome, _) = intent.end.as_ref()?;
@@ -182,11 +185,11 @@ pub(crate) fn removed(id: MemberId, status: &Status) -> Progress {
 /// Of `member transfer`.
 pub(crate) fn transferred(to: MemberId, status: &Status) -> Progress {
     if status.answered_by != to {
-        return UnderWay(vec![format!("{} leads", status.answered_by)]);
+        return UnderWay(vec![format!("{} is the leader", status.answered_by)]);
     }
     match &status.not_acting {
-        Some(why) => UnderWay(vec![format!("{to} leads and does not act yet: {why}")]),
-        None => Done(vec![format!("{to} leads")]),
+        Some(why) => UnderWay(vec![format!("{to} is the leader but is not active yet: {why}")]),
+        None => Done(vec![format!("{to} is the leader")]),
     }
 }
 
@@ -228,7 +231,7 @@ fn reasons(detail: &NodeDetail) -> Vec<String> {
 }
 
 fn waits(subject: &str, reasons: &[String]) -> Vec<String> {
-    reasons.iter().map(|reason| format!("{subject} waits: {reason}")).collect()
+    reasons.iter().map(|reason| format!("{subject} is waiting: {reason}")).collect()
 }
 
 fn with(mut lines: Vec<String>, more: impl IntoIterator<Item = String>) -> Vec<String> {
@@ -271,10 +274,10 @@ mod tests {
         );
         let plan = story.state.plans.get_mut(&PlanId(9)).unwrap();
         plan.stuck = None;
-        let waits = "failover f9 waits: not isolated: close port sw1/1 of n1 is not proven";
+        let waits = "failover f9 is waiting: not isolated: close port sw1/1 of n1 is not proven";
         let UnderWay(lines) = evacuated(&story, 1) else { panic!("{:?}", evacuated(&story, 1)) };
         assert_eq!(lines[..3], texts(&fencing));
-        assert!(lines[3].starts_with("failover f9 waits: ") && lines.len() == 4, "{lines:?} {waits}");
+        assert!(lines[3].starts_with("failover f9 is waiting: ") && lines.len() == 4, "{lines:?} {waits}");
 
         let plan = story.state.plans.get_mut(&PlanId(9)).unwrap();
         plan.phase = Phase::Done;
@@ -296,13 +299,13 @@ mod tests {
     #[test]
     fn failovers_from_before_the_order_are_not_its_doing() {
         let mut story = mid_failover();
-        assert_eq!(evacuated(&story, 9), Ended(vec![], "the order to move web was withdrawn".into()));
+        assert_eq!(evacuated(&story, 9), Ended(vec![], "the request to move web was withdrawn".into()));
         let order = Order::new("admin", "fan", Wall(1));
         let order = Evacuation { order, shutdown: None };
         story.state.instances.get_mut(&name("web")).unwrap().evacuate = Some(order);
         story.view.instances.insert(name("web"), vec![Waiting::PlanRunning { plan: PlanId(3) }]);
         let UnderWay(lines) = evacuated(&story, 9) else { panic!("{:?}", evacuated(&story, 9)) };
-        assert!(lines.len() == 1 && lines[0].starts_with("web waits: "), "{lines:?}");
+        assert!(lines.len() == 1 && lines[0].starts_with("web is waiting: "), "{lines:?}");
     }
 
     #[test]
@@ -318,7 +321,7 @@ mod tests {
         assert_eq!(approved(&story, 9), UnderWay(vec![]));
         let node = story.state.nodes.get_mut(&name("n1")).unwrap();
         (node.approved, node.verdict) = (None, Verdict::Healthy);
-        assert_eq!(approved(&story, 9), Ended(vec![], "web is not moved: n1 is healthy".into()));
+        assert_eq!(approved(&story, 9), Ended(vec![], "web was not moved: n1 is healthy".into()));
     }
 
     #[test]
@@ -332,7 +335,7 @@ mod tests {
         story.state.plans.get_mut(&PlanId(9)).unwrap().phase = Phase::Starting;
         let Done(lines) = fenced(&story, 1) else { panic!() };
         assert_eq!(lines.last().unwrap(), "n1 is fenced");
-        assert!(matches!(fenced(&story, 9), Ended(_, why) if why == "the order to fence n1 was withdrawn"));
+        assert!(matches!(fenced(&story, 9), Ended(_, why) if why == "the request to fence n1 was withdrawn"));
         let order = Order::new("admin", "smoke", Wall(1));
         story.state.nodes.get_mut(&name("n1")).unwrap().fence_order = Some(order.clone());
         assert_eq!(fenced(&story, 9), UnderWay(vec![]));
@@ -356,11 +359,11 @@ mod tests {
             node.record.by_hand[0].intent.end = Some((outcome, Wall(2)));
             by_hand(LogIndex(12), &node)
         };
-        let done = Done(texts(&["interrupt n2 (NMI): done, as its BMC says"]));
+        let done = Done(texts(&["interrupt n2 (NMI): done: accepted by the BMC"]));
         assert_eq!(ended(Outcome::Done(Seen::Accepted)), done);
         let Ended(_, why) = ended(Outcome::Unknown(Doubt::LeadershipEnded)) else { panic!() };
         assert!(why.starts_with("interrupt n2 (NMI): unknown: the leader changed"), "{why}");
-        let lost = "the order about n2 is not recorded any more";
+        let lost = "the request for n2 is no longer on record; see `hactl events`";
         assert_eq!(by_hand(LogIndex(3), &node), Ended(vec![], lost.into()));
     }
 

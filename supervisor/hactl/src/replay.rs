@@ -102,10 +102,10 @@ impl Session {
         let (mut stream, mut tape) = (stream.map_err(said)?, vec![]);
         loop {
             let chunk = tokio::time::timeout(self.timeout(), stream.chunk()).await;
-            let chunk = chunk.map_err(|_| "it stopped answering in the middle".to_owned())?;
+            let chunk = chunk.map_err(|_| "the transfer was interrupted".to_owned())?;
             let Some(chunk) = chunk.map_err(|error| causes(&error))? else { return Ok(tape) };
             if tape.len() + chunk.len() > RECORD_BYTES_MAX {
-                return Err(format!("more than {RECORD_BYTES_MAX} bytes; choose a shorter time"));
+                return Err(format!("more than {RECORD_BYTES_MAX} bytes; use a shorter --since"));
             }
             tape.extend_from_slice(&chunk);
         }
@@ -126,7 +126,7 @@ fn play(
         BadTrial::TooManyMembers | BadTrial::TooFewMembers { .. } => Failure::local("replay", &error),
     })?;
     let empty = tapes.iter().filter(|(_, tape)| tape.is_empty());
-    missing.extend(empty.map(|(member, _)| (*member, "it has no records of this time".to_owned())));
+    missing.extend(empty.map(|(member, _)| (*member, "it has no records for this period".to_owned())));
     missing.extend(bad.into_inner());
     Ok(replay)
 }
@@ -139,7 +139,7 @@ fn records<'a>(member: MemberId, tape: &'a [u8], bad: &'a Damages) -> impl Itera
     std::iter::from_fn(move || {
         Record::decode(&mut rest).unwrap_or_else(|error| {
             rest = &[];
-            bad.borrow_mut().push((member, format!("from some point on: {error}")));
+            bad.borrow_mut().push((member, format!("incomplete: {error}")));
             None
         })
     })

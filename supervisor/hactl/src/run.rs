@@ -50,7 +50,7 @@ pub(crate) enum Failure {
 
 impl Failure {
     pub(crate) fn local(doing: &str, error: &dyn std::error::Error) -> Self {
-        Failure::Local(format!("{doing}: {error}"))
+        Failure::Local(format!("cannot {doing}: {error}"))
     }
 
     pub(crate) fn exit_code(&self) -> ExitCode {

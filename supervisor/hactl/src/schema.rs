@@ -24,7 +24,7 @@ const DESCRIBED: Prints = Own("`Described`; with `--dry-run`, `DryRun`");
 const VERBS: &[(&str, Prints)] = &[
     ("apply", DESCRIBED),
     ("arm", COMMITTED),
-    ("completion", Text("a script for the shell")),
+    ("completion", Text("a shell script")),
     ("confirm-off", Answer("post", "/v1/nodes/{name}/confirm-off")),
     (
         "context list",
@@ -33,11 +33,11 @@ const VERBS: &[(&str, Prints)] = &[
         ),
     ),
     ("context show", Own("`ContextDetail`")),
-    ("context use", Text("a line")),
+    ("context use", Text("one line of text")),
     (
         "coverage",
         Own(
-            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (what failovers would need and is not fine; absent: nothing), `fences` (by node: fence checks with findings; absent: none); with `--losing` one of `losses`",
+            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (failed provider checks, if any), `fences` (by node: fence checks with findings, if any); with `--losing` one of `losses`",
         ),
     ),
     (
@@ -65,7 +65,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("member remove", Answer("delete", "/v1/members/{id}")),
     ("member transfer", Own("`Transfer`, as in the request")),
     ("node check", Answer("get", "/v1/nodes/{name}/check")),
-    ("node console", Text("what the console says, as it is")),
+    ("node console", Text("the raw console output")),
     ("node cordon", Answer("post", "/v1/nodes/{name}/cordon")),
     ("node delete", Answer("delete", "/v1/nodes/{name}")),
     ("node drain", Answer("post", "/v1/nodes/{name}/drain")),
@@ -92,14 +92,14 @@ const VERBS: &[(&str, Prints)] = &[
     (
         "policy lint",
         Own(
-            "without a file `Unable`, a list: `policy`, `instance`, `check` (what is wanted, of which provider), `why`; with one a line",
+            "`Unable`, a list: `policy`, `instance`, `check` (the feature and its provider), `why`; with a file, one line of text",
         ),
     ),
     ("policy list", Answer("get", "/v1/policies")),
     (
         "policy plan",
         Own(
-            "`Preview`: `version`, `new`, `changes` (`key`, `old`, `new`), `instances`, and `before` and `after` of what would change in `protected`, `verdicts`, `fences`, `covers`, `losses`; `unable` (what storage cannot do of it; absent: nothing)",
+            "`Preview`: `version`, `new`, `changes` (`key`, `old`, `new`), `instances`, and `before` and `after` of what would change in `protected`, `verdicts`, `fences`, `covers`, `losses`; `unable` (features that the storage lacks, if any)",
         ),
     ),
     (
@@ -118,7 +118,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("spare release", Answer("post", "/v1/nodes/{name}/release")),
     ("spare remove", Answer("delete", "/v1/nodes/{name}")),
     ("status", Answer("get", "/v1/status")),
-    ("watch", Text("the whole terminal")),
+    ("watch", Text("a full-screen view")),
 ];
 
 /// The verbs that do something, by their paths, with their commands.

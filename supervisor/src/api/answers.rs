@@ -12,23 +12,23 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// Answer to a command: it is committed.
+/// Response to a committed command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Committed {
     /// Its index in the log.
     #[schema(value_type = u64)]
     pub index: LogIndex,
-    /// What it did.
+    /// The resulting events.
     #[schema(value_type = Vec<Object>)]
     pub events: Vec<Event>,
 }
 
-/// Answer to `apply`.
+/// Response to `apply`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Described {
-    /// Each object of the documents, in their order.
+    /// One entry per object, in document order.
     pub objects: Vec<ObjectChange>,
-    /// The index in the log; absent if nothing had to be changed.
+    /// The log index; absent if nothing changed.
     #[schema(value_type = Option<u64>)]
     pub index: Option<LogIndex>,
 }
@@ -49,37 +49,37 @@ pub struct ObjectChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// It is new.
+    /// The object was created.
     Created,
-    /// It was there and is different now.
+    /// The object was updated.
     Configured,
-    /// It was there and is the same.
+    /// The object already matched.
     Unchanged,
 }
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberLine {
-    /// Its number.
+    /// Member id.
     #[schema(value_type = u64)]
     pub id: MemberId,
     /// `host:port` of the traffic between members.
     pub address: String,
     /// `host:port` of its API.
     pub api: String,
-    /// A learner only receives the log.
+    /// False for a learner, which receives the log but does not vote.
     pub voter: bool,
-    /// It leads, as the answering member sees it.
+    /// True if the responding member sees it as the leader.
     pub leader: bool,
-    /// The failure domain it stands in, from its reports.
+    /// The failure domain that it reports.
     pub domain: Option<String>,
-    /// Age of its newest report at the answering member, in milliseconds; absent for itself and for strangers.
+    /// Age of its latest report in milliseconds; absent for the responding member and for members that never reported.
     pub report_age_ms: Option<u64>,
-    /// Why it does not trust its own eyes.
+    /// Why its observations are unreliable, if they are.
     pub doubt: Option<String>,
-    /// How many entries of the log it lacks; only the leader knows.
+    /// Number of log entries that it is behind; reported only by the leader.
     pub behind: Option<u64>,
-    /// The highest cluster level that it and the answering member support; absent if they have not spoken.
+    /// The highest cluster level that it and the responding member support; absent if they have had no contact.
     #[serde(default)]
     pub supports_level: Option<u32>,
 }
@@ -91,10 +91,10 @@ impl MemberLine {
     }
 }
 
-/// Answer to `member list`, from the member that was asked.
+/// Response to `member list`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Members {
-    /// Who answers.
+    /// The responding member.
     #[schema(value_type = u64)]
     pub answered_by: MemberId,
     /// The members.
@@ -110,13 +110,13 @@ impl Members {
     }
 }
 
-/// The coverage in short.
+/// Coverage summary.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CoverageTold {
-    /// Instances that would not come back by themselves if their node were lost.
+    /// Instances that would not fail over automatically if their node failed.
     #[schema(value_type = Vec<String>)]
     pub instances_uncovered: Vec<InstanceId>,
-    /// Failure domains whose loss is not covered, as `rack/r1`.
+    /// Failure domains whose loss would cause an outage, e.g. `rack/r1`.
     pub losses_uncovered: Vec<String>,
     /// Failure domains in which an instance runs.
     pub losses: u64,
@@ -133,27 +133,27 @@ impl CoverageTold {
     }
 }
 
-/// The one-screen status.
+/// Cluster status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Status {
     /// The cluster's name.
     pub cluster: String,
-    /// The cluster level; absent if the answering member's release has none.
+    /// The cluster level; absent in older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub level: Option<u32>,
-    /// The answering member's clock, milliseconds since 1970.
+    /// The responding member's time, in milliseconds since 1970.
     #[schema(value_type = u64)]
     pub now: Wall,
-    /// Who answers.
+    /// The responding member.
     #[schema(value_type = u64)]
     pub answered_by: MemberId,
-    /// True if the answer is that member's own memory and no quorum stands behind it.
+    /// True if this is the member's local state, not confirmed by a quorum.
     pub local: bool,
-    /// Why the answering member does not act, if it does not.
+    /// Why the responding member takes no action, if so.
     pub not_acting: Option<String>,
-    /// Why no node is judged failed, if so many members doubt themselves that the others are no majority.
+    /// Why failure detection is suspended: the members with reliable observations are not a majority.
     pub not_judging: Option<String>,
-    /// The operator's switch.
+    /// Whether automatic failover is on.
     #[schema(value_type = Object)]
     pub armed: Armed,
     /// The members.
@@ -162,14 +162,14 @@ pub struct Status {
     pub nodes: BTreeMap<String, u64>,
     /// How many instances there are.
     pub instances: u64,
-    /// Failovers under way.
+    /// Failovers in progress.
     pub failovers: Vec<FailoverLine>,
-    /// Who would be covered; absent if the answering member does not lead.
+    /// Coverage summary; reported only by the leader.
     #[serde(default)]
     pub coverage: Option<CoverageTold>,
-    /// Everything that is not as it should be, with the reason; empty if all is well.
+    /// Current problems and their reasons.
     pub attention: Vec<Attention>,
-    /// Absent if the answering member's release has none.
+    /// Absent in older releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overview: Option<Overview>,
 }
@@ -191,18 +191,19 @@ pub fn not_judging(members: &[MemberLine]) -> Option<String> {
     let doubting: Vec<&&MemberLine> = voters.iter().filter(|member| member.doubt.is_some()).collect();
     let why = doubting.first()?.doubt.as_ref()?;
     let sure = voters.len() - doubting.len();
-    let line = || format!("{} of {} voters doubt themselves ({why})", doubting.len(), voters.len());
+    let line =
+        || format!("{} of {} voters cannot observe nodes reliably ({why})", doubting.len(), voters.len());
     (sure * 2 <= voters.len()).then(line)
 }
 
-/// One thing that is not as it should be.
+/// A problem that needs attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Attention {
     /// `node/n1`, `instance/web`, `failover/f12`.
     pub about: String,
-    /// What, and why nothing (more) happens.
+    /// The problem, and what blocks progress.
     pub what: String,
-    /// What to do about it, for people.
+    /// The suggested next step, as text.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,
 }
@@ -213,37 +214,37 @@ pub struct NodeLine {
     /// Its name.
     #[schema(value_type = String)]
     pub name: NodeId,
-    /// What we did about it.
+    /// Its lifecycle state.
     #[schema(value_type = Object)]
     pub state: NodeState,
-    /// What we think of it.
+    /// Its health.
     #[schema(value_type = Object)]
     pub verdict: Verdict,
-    /// What its BMC said last: `on`, `off`, `no answer`; `null` if this member never asked it.
+    /// The last BMC reading: `on`, `off`, `no answer`; `null` if this member has not queried it.
     pub power: Option<String>,
-    /// The instance that it carries or is promised.
+    /// The instance assigned to it.
     #[schema(value_type = Option<String>)]
     pub instance: Option<InstanceId>,
-    /// No new instance.
+    /// True if it is excluded as a failover target.
     pub cordoned: bool,
-    /// Hands off.
+    /// True if automatic fencing is suspended for it.
     pub maintenance: bool,
-    /// Why nothing happens with it.
+    /// What blocks action on it.
     pub waiting: Vec<String>,
-    /// When the verdict was committed; 0 if nobody has judged it yet.
+    /// When the verdict was committed; 0 if there is no verdict yet.
     #[serde(default)]
     #[schema(value_type = u64)]
     pub judged: Wall,
-    /// It has an agent; without one it is watched by probes only.
+    /// True if it has an agent; otherwise only probes monitor it.
     #[serde(default)]
     pub agent: bool,
-    /// Where it is fenced, level 1 first, as `ipmi:10.1.0.1:623`.
+    /// Its fence devices, level 1 first, e.g. `ipmi:10.1.0.1:623`.
     #[serde(default)]
     pub fencing: Vec<String>,
-    /// Serial number that is printed on it.
+    /// Chassis serial number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<String>,
-    /// Failure domains it stands in.
+    /// Its failure domains.
     #[serde(default)]
     pub domains: BTreeMap<String, String>,
     /// Its labels.
@@ -251,30 +252,30 @@ pub struct NodeLine {
     pub labels: BTreeMap<String, String>,
 }
 
-/// Answer to `node power status`.
+/// Response to `node power status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodePower {
     /// The node.
     #[schema(value_type = String)]
     pub name: NodeId,
-    /// What its fencing devices said just now, level 1 first.
+    /// A fresh reading from each fence device, level 1 first.
     pub levels: Vec<LevelPower>,
 }
 
-/// What one fencing device said.
+/// The reading of one fence device.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LevelPower {
-    /// Where it is, as `ipmi:10.1.0.1:623`.
+    /// The device, e.g. `ipmi:10.1.0.1:623`.
     pub device: String,
     /// `on` or `off`; absent if it could not be read.
     pub power: Option<String>,
     /// The GUID that it reports, if it does.
     pub guid: Option<String>,
-    /// Why nothing was read, or what is wrong with it.
+    /// Why the reading failed or cannot be trusted.
     pub trouble: Option<String>,
 }
 
-/// Answer to `node show`.
+/// Response to `node show`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeDetail {
     /// The record; its secrets are hidden.
@@ -283,17 +284,17 @@ pub struct NodeDetail {
     /// What the members see now.
     #[schema(value_type = Object)]
     pub view: NodeView,
-    /// The instance that it carries or is promised.
+    /// The instance assigned to it.
     #[schema(value_type = Option<String>)]
     pub instance: Option<InstanceId>,
-    /// The policy by which it is judged.
+    /// The policy that applies to it.
     #[schema(value_type = Option<String>)]
     pub policy: Option<PolicyId>,
-    /// What its ports' providers say beforehand; empty at members that do not lead.
+    /// Provider checks of its ports; reported only by the leader.
     #[serde(default)]
     #[schema(value_type = Vec<Object>)]
     pub checks: Vec<Checked>,
-    /// The answering member's clock.
+    /// The responding member's time, in milliseconds since 1970.
     #[schema(value_type = u64)]
     pub now: Wall,
 }
@@ -304,13 +305,13 @@ pub struct InstanceLine {
     /// Its name.
     #[schema(value_type = String)]
     pub name: InstanceId,
-    /// The node that it belongs to.
+    /// The node that it is assigned to.
     #[schema(value_type = String)]
     pub node: NodeId,
-    /// What we think of that node.
+    /// The health of that node.
     #[schema(value_type = Object)]
     pub verdict: Verdict,
-    /// Counts its placements.
+    /// Increases each time it is placed on a node.
     #[schema(value_type = u64)]
     pub epoch: policies::Epoch,
     /// The policy that protects it.
@@ -319,7 +320,7 @@ pub struct InstanceLine {
     /// The failover that moves it.
     #[schema(value_type = Option<u64>)]
     pub failover: Option<PlanId>,
-    /// Why it is not moved.
+    /// What blocks its failover.
     pub waiting: Vec<String>,
     /// Its networks.
     #[serde(default)]
@@ -342,25 +343,25 @@ pub struct InstanceLine {
     pub labels: BTreeMap<String, String>,
 }
 
-/// Answer to `instance show`.
+/// Response to `instance show`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InstanceDetail {
     /// The record.
     #[schema(value_type = Object)]
     pub record: InstanceRecord,
-    /// The line of the list.
+    /// Its entry in `instance list`.
     pub line: InstanceLine,
-    /// Why its policy protects it; absent from members that do not know.
+    /// Why its policy was selected; absent if the member does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub because: Option<Because>,
     /// Its failovers, newest first.
     pub failovers: Vec<FailoverLine>,
-    /// What the providers of its volumes and its boot source say beforehand; empty at members that do not lead.
+    /// Provider checks of its volumes and boot source; reported only by the leader.
     #[serde(default)]
     #[schema(value_type = Vec<Object>)]
     pub checks: Vec<Checked>,
-    /// The answering member's clock.
+    /// The responding member's time, in milliseconds since 1970.
     #[schema(value_type = u64)]
     pub now: Wall,
 }
@@ -368,37 +369,37 @@ pub struct InstanceDetail {
 /// A failover in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailoverLine {
-    /// Its name.
+    /// Failover id.
     #[schema(value_type = u64)]
     pub id: PlanId,
     /// When it began.
     #[schema(value_type = u64)]
     pub at: Wall,
-    /// What moves; absent: the node is only fenced.
+    /// The instance to move; absent if the node is only fenced.
     #[schema(value_type = Option<String>)]
     pub instance: Option<InstanceId>,
-    /// From where.
+    /// The source node.
     #[schema(value_type = String)]
     pub from: NodeId,
-    /// To where.
+    /// The target node.
     #[schema(value_type = Option<String>)]
     pub spare: Option<NodeId>,
-    /// Why.
+    /// What triggered it.
     #[schema(value_type = String)]
     pub cause: Cause,
-    /// How far.
+    /// The current phase.
     #[schema(value_type = String)]
     pub phase: Phase,
-    /// When it came to that phase.
+    /// When it entered that phase.
     #[schema(value_type = u64)]
     pub entered: Wall,
-    /// What a human has to do.
+    /// Why it needs an operator, if it is stuck.
     pub stuck: Option<String>,
     /// What it waits for.
     pub waiting: Vec<String>,
 }
 
-/// Answer to `failover show`.
+/// Response to `failover show`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FailoverDetail {
     /// The plan.
@@ -406,7 +407,7 @@ pub struct FailoverDetail {
     pub plan: Plan,
     /// What it waits for.
     pub waiting: Vec<String>,
-    /// The answering member's clock.
+    /// The responding member's time, in milliseconds since 1970.
     #[schema(value_type = u64)]
     pub now: Wall,
 }
@@ -417,7 +418,7 @@ pub struct PolicyDetail {
     /// Its name.
     #[schema(value_type = String)]
     pub name: PolicyId,
-    /// The log index of this version; 0 for an untouched preset.
+    /// The log index of this version; 0 for an unmodified preset.
     #[schema(value_type = u64)]
     pub version: LogIndex,
     /// Who set it, why and when.
@@ -430,7 +431,7 @@ pub struct PolicyDetail {
     pub policy: Policy,
 }
 
-/// Answer to `events`.
+/// Response to `events`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Events {
     /// Oldest first.

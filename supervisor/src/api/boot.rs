@@ -49,7 +49,7 @@ async fn lead(State(state): State<ApiState>, request: Request, next: Next) -> Re
 async fn leads(state: &ApiState) -> Result<(), Problem> {
     state.store.barrier().await.map_err(|error| match error {
         BarrierError::NotLeader { .. } => {
-            Problem::new(Code::NotYet, "this member does not lead", "ask the next member")
+            Problem::new(Code::NotYet, "this member is not the leader", "try another member")
         }
         BarrierError::NoQuorum { .. } => Problem::no_quorum(),
         BarrierError::Fatal(why) => Problem::broken(why),
@@ -132,10 +132,10 @@ fn patience(headers: &HeaderMap) -> Duration {
 async fn script(State(state): State<ApiState>, Path(mac): Path<Mac>) -> Response {
     let role = role(&state, mac, None);
     match role {
-        BootRole::Boots(_) | BootRole::Stands { .. } => tracing::info!(%mac, %role, "a node starts"),
+        BootRole::Boots(_) | BootRole::Stands { .. } => tracing::info!(%mac, %role, "node is booting"),
         // Asked every few seconds.
         BootRole::Local { .. } | BootRole::Waits { .. } | BootRole::Halts { .. } => {
-            tracing::debug!(%mac, %role, "a node asks");
+            tracing::debug!(%mac, %role, "boot request from node");
         }
     }
     text(ipxe::script(&role))
@@ -157,7 +157,7 @@ async fn start(State(state): State<ApiState>, Path(provider): Path<ProviderId>) 
     match first {
         Some(script) => text(script),
         None => {
-            let error = format!("there is no provider {provider} of the kind `boot`");
+            let error = format!("there is no provider {provider} of kind `boot`");
             Problem::new(Code::NotThere, error, "see `hactl provider list`").into_response()
         }
     }

@@ -20,36 +20,36 @@ use serde::{Deserialize, Serialize};
 use std::time::Instant;
 use utoipa::ToSchema;
 
-/// An order with its reason.
+/// A request with a reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Reason {
-    /// Why; kept for ever.
+    /// Reason, recorded in the event log.
     pub reason: String,
 }
 
-/// An order that may end by itself.
+/// A request that can expire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Limited {
-    /// Why; kept for ever.
+    /// Reason, recorded in the event log.
     pub reason: String,
-    /// When it ends by itself, in milliseconds since 1970.
+    /// Expiry time, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub until: Option<Wall>,
 }
 
-/// An order to switch something on or off.
+/// A request to turn a setting on or off.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Switch {
     /// On or off.
     pub on: bool,
-    /// Why; needed to switch maintenance on.
+    /// Reason; required to start maintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// When a maintenance ends by itself, in milliseconds since 1970.
+    /// When maintenance expires, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub until: Option<Wall>,
@@ -59,7 +59,7 @@ pub struct Switch {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(transparent)]
 pub struct Applying {
-    /// The documents; a sealed field holds the plain secret.
+    /// The documents, with secrets in plain text.
     #[schema(value_type = Object)]
     pub documents: Documents,
 }
@@ -77,7 +77,7 @@ impl<T: DeserializeOwned> FromRequest<ApiState> for Body<T> {
             } else {
                 Code::BadRequest
             };
-            Problem::new(code, format!("read the body: {error}"), "nothing was changed")
+            Problem::new(code, format!("cannot read the request body: {error}"), "nothing was changed")
         })?;
         read_json(&bytes).map(Body)
     }
@@ -142,7 +142,8 @@ impl FromRequest<ApiState> for Order {
 
     async fn from_request(mut request: Request, state: &ApiState) -> Result<Self, Problem> {
         let caller = request.extensions_mut().remove::<Caller>();
-        let caller = caller.ok_or_else(|| Problem::broken("a request came past the authentication"))?;
+        let caller = caller
+            .ok_or_else(|| Problem::broken("internal error: the request has no authenticated caller"))?;
         let Body(Reason { reason }) = Body::from_request(request, state).await?;
         Ok(Order { state: state.clone(), caller, reason: checked(&reason)? })
     }
@@ -170,8 +171,8 @@ pub(super) fn checked(reason: &str) -> Result<String, Problem> {
     match reason.len() {
         1..=REASON_BYTES_MAX => Ok(reason.to_owned()),
         _ => Err(Problem::bad_request(
-            format!("key reason: must have 1 to {REASON_BYTES_MAX} bytes; nothing was changed"),
-            "say in a few words why, for those who read it later",
+            format!("key reason: must be 1 to {REASON_BYTES_MAX} bytes long; nothing was changed"),
+            "give a short reason for the event log",
         )),
     }
 }
@@ -181,13 +182,13 @@ fn in_the_future(until: Wall) -> Result<Wall, Problem> {
     match until > clock::wall() {
         true => Ok(until),
         false => Err(Problem::bad_request(
-            "key until: that time is over; nothing was changed",
-            "give a time that is still to come, by the clock of this member",
+            "key until: that time is in the past; nothing was changed",
+            "give a time in the future, or check this member's clock",
         )),
     }
 }
 
-/// Cordons a node, or lifts it.
+/// Cordons or uncordons a node.
 #[utoipa::path(post, path = "/v1/nodes/{name}/cordon", params(("name" = String, Path), Force), request_body = Switch, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn cordon(
     State(state): State<ApiState>,
@@ -205,7 +206,7 @@ pub(super) async fn cordon(
     }
 }
 
-/// Puts a node into maintenance, or ends it.
+/// Starts or ends maintenance of a node.
 #[utoipa::path(post, path = "/v1/nodes/{name}/maintenance", params(("name" = String, Path), Force), request_body = Switch, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn maintenance(
     State(state): State<ApiState>,
@@ -224,7 +225,7 @@ pub(super) async fn maintenance(
     }
 }
 
-/// Fences a node, whatever its health.
+/// Fences a node, even if it is healthy.
 #[utoipa::path(post, path = "/v1/nodes/{name}/fence", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn fence(Path(name): Path<String>, order: Order) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;
@@ -235,15 +236,15 @@ pub(super) async fn fence(Path(name): Path<String>, order: Order) -> Result<Json
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Draining {
-    /// Why; kept for ever.
+    /// Reason, recorded in the event log.
     pub reason: String,
-    /// How long the node's system has to shut down before the node is fenced, e.g. `5m`; absent: as the policy says.
+    /// Time allowed for the shutdown before the node is fenced, e.g. `5m`. Defaults to the policy's value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub shutdown: Option<Millis>,
 }
 
-/// Cordons a node and moves its instance politely.
+/// Cordons a node, shuts it down cleanly and moves its instance.
 #[utoipa::path(post, path = "/v1/nodes/{name}/drain", params(("name" = String, Path), Force), request_body = Draining, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn drain(
     State(state): State<ApiState>,
@@ -260,49 +261,49 @@ pub(super) async fn drain(
     propose_gated(&state, &caller, Command::Drain { node, reason, shutdown }, force).await
 }
 
-/// Vouches that a node is off.
+/// Confirms manually that a node is off.
 #[utoipa::path(post, path = "/v1/nodes/{name}/confirm-off", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn confirm_off(Path(name): Path<String>, order: Order) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;
     order.propose(|reason| Command::ConfirmOff { node, reason }).await
 }
 
-/// Lets a quarantined node become a spare again.
+/// Returns a quarantined node to the spares.
 #[utoipa::path(post, path = "/v1/nodes/{name}/release", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn release(Path(name): Path<String>, order: Order) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;
     order.propose(|reason| Command::Release { node, reason }).await
 }
 
-/// Moves an instance after a fence of its node.
+/// Fences an instance's node and moves the instance to a spare.
 #[utoipa::path(post, path = "/v1/instances/{name}/evacuate", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn evacuate(Path(name): Path<String>, order: Order) -> Result<Json<Committed>, Problem> {
     let instance = parse(&name)?;
     order.propose(|reason| Command::Evacuate { instance, reason }).await
 }
 
-/// Keeps what is on the instance's volumes now, each as a snapshot of its own.
+/// Takes a snapshot of each of an instance's volumes.
 #[utoipa::path(post, path = "/v1/instances/{name}/backup", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn backup(Path(name): Path<String>, order: Order) -> Result<Json<Committed>, Problem> {
     let instance = parse(&name)?;
     order.propose(|reason| Command::Backup { instance, reason }).await
 }
 
-/// Lets a decided failover of this instance begin that waits for a human.
+/// Approves an instance's pending failover.
 #[utoipa::path(post, path = "/v1/instances/{name}/approve", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn approve(Path(name): Path<String>, order: Order) -> Result<Json<Committed>, Problem> {
     let instance = parse(&name)?;
     order.propose(|reason| Command::Approve { instance, reason }).await
 }
 
-/// Calls a failover off before anything was done.
+/// Cancels a failover that has not taken any action yet.
 #[utoipa::path(post, path = "/v1/failovers/{id}/cancel", params(("id" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn cancel(Path(id): Path<String>, order: Order) -> Result<Json<Committed>, Problem> {
     let plan = parse(&id)?;
     order.propose(|reason| Command::Cancel { plan, reason }).await
 }
 
-/// Deletes a node; only a spare can go.
+/// Deletes a node, which must be a spare.
 #[utoipa::path(delete, path = "/v1/nodes/{name}", params(("name" = String, Path), Force), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn delete_node(
     Path(name): Path<String>,
@@ -313,7 +314,7 @@ pub(super) async fn delete_node(
     order.delete_gated(what, force).await
 }
 
-/// Deletes an instance: it is protected no more. Its node goes on running it, and is cordoned.
+/// Stops protecting an instance. It keeps running, and its node is cordoned.
 #[utoipa::path(delete, path = "/v1/instances/{name}", params(("name" = String, Path), Force), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn delete_instance(
     Path(name): Path<String>,
@@ -324,7 +325,7 @@ pub(super) async fn delete_instance(
     order.delete_gated(what, force).await
 }
 
-/// Deletes a provider on which nothing relies.
+/// Deletes an unused provider.
 #[utoipa::path(delete, path = "/v1/providers/{name}", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn delete_provider(
     Path(name): Path<String>,
@@ -334,13 +335,13 @@ pub(super) async fn delete_provider(
     order.propose(|reason| Command::Delete { what, reason }).await
 }
 
-/// Lets the cluster act by itself.
+/// Turns automatic failover on.
 #[utoipa::path(post, path = "/v1/arm", request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn arm(order: Order) -> Result<Json<Committed>, Problem> {
     order.propose(|reason| Command::Arm { reason }).await
 }
 
-/// Lets the cluster only watch.
+/// Turns automatic failover off; monitoring continues.
 #[utoipa::path(post, path = "/v1/disarm", request_body = Limited, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn disarm(
     State(state): State<ApiState>,

@@ -33,13 +33,12 @@ const LEADS_STILL: Duration = Duration::from_secs(1);
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Following {
-    /// True: what is kept and then all that comes, until another member leads.
+    /// If true, streams new output after the buffer, until the leader changes.
     #[serde(default)]
     follow: bool,
 }
 
-/// What a node's console said since this member leads, at most 64 KiB, and (`follow`) what it says from now on; as the node
-/// sent it.
+/// Returns a node's raw console output since this member became the leader, up to 64 KiB.
 #[utoipa::path(get, path = "/v1/nodes/{name}/console", params(("name" = String, Path), Following), responses((status = 200, content_type = "application/octet-stream", body = String), (status = 404, body = Problem)))]
 pub(super) async fn read(
     State(state): State<ApiState>,
@@ -50,8 +49,11 @@ pub(super) async fn read(
     let Query(Following { follow }) =
         following.map_err(|error| Problem::bad_request(error.body_text(), "use follow=true"))?;
     if caller.role < Role::Operator {
-        let error = format!("{} is a {}, and a console may show secrets", caller.name, caller.role);
-        return Err(Problem::new(Code::NotAllowed, error, "ask an operator"));
+        let error = format!(
+            "{} has the role {} and may not read consoles, which can show secrets",
+            caller.name, caller.role
+        );
+        return Err(Problem::new(Code::NotAllowed, error, "use credentials with the role operator"));
     }
     let console = find(&state, &parse(&name)?).await?;
     let how = HeaderValue::from_str(&console.how()).unwrap_or_else(|_| HeaderValue::from_static("?"));
@@ -63,7 +65,7 @@ pub(super) async fn read(
     Ok(([(header::CONTENT_TYPE, kind), (HOW, how)], body).into_response())
 }
 
-/// What is typed.
+/// Console input.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Typing {
@@ -71,7 +73,7 @@ pub struct Typing {
     pub text: String,
 }
 
-/// Types characters at a node's console. They are on their way, and no more is known of them; what comes of them is read there.
+/// Sends input to a node's console. Delivery is not confirmed; read the console to see the result.
 #[utoipa::path(post, path = "/v1/nodes/{name}/console", params(("name" = String, Path)), request_body = Typing, responses((status = 204), (status = 404, body = Problem), (status = 503, body = Problem)))]
 pub(super) async fn type_in(
     State(state): State<ApiState>,
@@ -83,7 +85,7 @@ pub(super) async fn type_in(
     let console = find(&state, &name).await?;
     let later = |why: NotTyped| Problem::new(Code::NotYet, why.to_string(), "try again in a moment");
     console.type_in(text.as_bytes()).map_err(later)?;
-    tracing::info!(node = %name, by = caller.name, bytes = text.len(), "typed at a console");
+    tracing::info!(node = %name, by = caller.name, bytes = text.len(), "console input sent");
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -93,7 +95,7 @@ async fn find(state: &ApiState, name: &NodeId) -> Result<Arc<Console>, Problem> 
     match state.store.read(|state| state.nodes.get(name).map(has_console)) {
         None => return Err(Problem::not_there(&format!("node {name}"), "node list")),
         Some(false) => {
-            let error = format!("nobody listens to the console of {name}");
+            let error = format!("console capture is not enabled for {name}");
             return Err(Problem::new(
                 Code::NotThere,
                 error,
@@ -103,7 +105,8 @@ async fn find(state: &ApiState, name: &NodeId) -> Result<Arc<Console>, Problem> 
         Some(true) => {}
     }
     let (answer, console) = oneshot::channel();
-    let not_yet = || Problem::new(Code::NotYet, "this member does not listen to it yet", "try again");
+    let not_yet =
+        || Problem::new(Code::NotYet, "this member has not connected to the console yet", "try again");
     state.ask.send(Question::Console(name.clone(), answer)).await.map_err(|_| not_yet())?;
     console.await.map_err(|_| not_yet())
 }

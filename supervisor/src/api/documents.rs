@@ -37,7 +37,7 @@ pub(super) struct WriteLock(Arc<tokio::sync::Mutex<()>>);
 pub(super) struct Selection {
     /// Kinds or objects, separated by commas: `node/db-1,instance`. Absent: everything.
     only: Option<String>,
-    /// True: secrets are encrypted texts that only this cluster can open. Otherwise they read `sealed:unchanged`.
+    /// If true, includes secrets, encrypted for this cluster. Otherwise they read `sealed:unchanged`.
     #[serde(default)]
     sealed: bool,
 }
@@ -46,7 +46,7 @@ pub(super) struct Selection {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Amending {
-    /// The same objects as `/v1/export?sealed=true` gave them. One that is left out must not exist yet.
+    /// The same objects as returned by `/v1/export?sealed=true`. An omitted object must not exist yet.
     #[schema(value_type = Object)]
     pub before: Documents,
     /// As for `/v1/apply`.
@@ -57,14 +57,14 @@ pub struct Amending {
 /// What `apply` would do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DryRun {
-    /// Each object of the documents, in their order.
+    /// One entry per object, in document order.
     pub objects: Vec<ObjectChange>,
     /// Why the cluster would refuse them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<Problem>,
 }
 
-/// The inventory, as documents that `apply` takes back. Needs the role operator: it has the settings of providers.
+/// Exports the inventory in the format of `apply`. Requires the role operator, because it includes provider settings.
 #[utoipa::path(get, path = "/v1/export", params(Selection), responses((status = 200, body = Applying), (status = 404, body = Problem)))]
 pub(super) async fn export(
     State(state): State<ApiState>,
@@ -72,9 +72,11 @@ pub(super) async fn export(
     Query(Selection { only, sealed }): Query<Selection>,
 ) -> Result<Json<Applying>, Problem> {
     if caller.role < Role::Operator {
-        let error =
-            format!("{} is a {} and may not export or change the inventory", caller.name, caller.role);
-        return Err(Problem::new(Code::NotAllowed, error, "ask an operator"));
+        let error = format!(
+            "{} has the role {} and may not export or change the inventory",
+            caller.name, caller.role
+        );
+        return Err(Problem::new(Code::NotAllowed, error, "use credentials with the role operator"));
     }
     let only = only.filter(|only| !only.is_empty()).unwrap_or_else(|| KINDS.join(","));
     let only: BTreeSet<String> = only.split(',').map(str::to_owned).collect();
@@ -90,7 +92,7 @@ pub(super) async fn export(
     Ok(Json(Applying { documents }))
 }
 
-/// Describes providers, nodes, instances and policies: all of it or nothing.
+/// Creates or updates providers, nodes, instances and policies atomically.
 #[utoipa::path(post, path = "/v1/apply", params(Force), request_body = Applying, responses((status = 200, body = Described), (status = 400, body = Problem), (status = 409, body = Problem)))]
 pub(super) async fn apply(
     State(state): State<ApiState>,
@@ -104,7 +106,7 @@ pub(super) async fn apply(
     prepared.commit(&state, &caller, force).await
 }
 
-/// Applies documents if their objects are still as the caller read them.
+/// Applies documents if their objects have not changed since the caller read them.
 #[utoipa::path(post, path = "/v1/amend", params(Force), request_body = Amending, responses((status = 200, body = Described), (status = 400, body = Problem), (status = 409, body = Problem)))]
 pub(super) async fn amend(
     State(state): State<ApiState>,
@@ -123,16 +125,12 @@ pub(super) async fn amend(
     if !changed.is_empty() {
         let changed = first_of(changed.into_keys(), NAMED_MAX).join(", ");
         let error = format!("somebody else has just changed {changed}; your change was not made");
-        return Err(Problem::new(
-            Code::Rejected,
-            error,
-            "look at `hactl export`, then run the command again",
-        ));
+        return Err(Problem::new(Code::Rejected, error, "check `hactl export`, then run the command again"));
     }
     prepared.commit(&state, &caller, force).await
 }
 
-/// Says what `apply` would do, and changes nothing.
+/// Previews `apply` without changing anything.
 #[utoipa::path(post, path = "/v1/apply/dry-run", params(Force), request_body = Applying, responses((status = 200, body = DryRun), (status = 400, body = Problem)))]
 pub(super) async fn dry_run(
     State(state): State<ApiState>,
@@ -146,7 +144,8 @@ pub(super) async fn dry_run(
         Ok(command) => {
             let copy = state.store.read(Clone::clone);
             let tried = tokio::task::spawn_blocking(move || rejection(copy, command)).await;
-            let tried = tried.map_err(|error| Problem::broken(format!("try the documents: {error}")))?;
+            let tried =
+                tried.map_err(|error| Problem::broken(format!("cannot validate the documents: {error}")))?;
             tried.as_ref().map(Problem::rejected)
         }
     };
@@ -230,7 +229,7 @@ async fn stage(state: &ApiState, caller: &Caller, command: &mut Command) -> Resu
 }
 
 fn not_compared(error: &serde_json::Error) -> Problem {
-    Problem::broken(format!("compare the documents: {error}"))
+    Problem::broken(format!("cannot compare the documents: {error}"))
 }
 
 fn names(documents: &Documents) -> BTreeSet<String> {
@@ -262,7 +261,7 @@ fn prepare(
 ) -> Result<Vec<ObjectChange>, Problem> {
     let bad = |why: String| Problem::bad_request(why, "nothing was changed");
     if let Some(twice) = duplicate(documents) {
-        return Err(bad(format!("{twice} is described twice")));
+        return Err(bad(format!("{twice} is defined twice")));
     }
     for node in &mut documents.nodes {
         let old = state.nodes.get(&node.name).map(|record| &*record.node);
@@ -282,7 +281,7 @@ fn prepare(
                     instance.name, instance.node, record.node
                 ),
                 format!(
-                    "`node` is only where it is at first; `hactl instance evacuate {}` moves it",
+                    "`node` only sets the initial placement; to move it, run `hactl instance evacuate {}`",
                     instance.name
                 ),
             ));

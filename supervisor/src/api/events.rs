@@ -70,7 +70,7 @@ fn sees(state: &ApiState, caller: &Caller, event: &Event) -> bool {
     }
 }
 
-/// The newest events, oldest first.
+/// Lists the latest events, oldest first.
 #[utoipa::path(get, path = "/v1/events", params(("since" = Option<u64>, Query), ("until" = Option<u64>, Query), ("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query)), responses((status = 200, body = Events)))]
 pub(super) async fn list(
     State(state): State<ApiState>,
@@ -81,8 +81,9 @@ pub(super) async fn list(
     Ok(Json(Events { events: past(&state, &caller, &wanted).await? }))
 }
 
-/// The newest events and then each further one as it happens, one JSON object a line. A reader that is too slow is cut
-/// off and goes on with `after`; so is a tenant when its token is to be looked up again.
+/// Streams the latest events and then new ones, one JSON object per line.
+///
+/// A slow client is disconnected, and so is a tenant whose token must be validated again. Resume with `after`.
 #[utoipa::path(get, path = "/v1/events/follow", params(("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query)), responses((status = 200, content_type = "application/x-ndjson", body = String)))]
 pub(super) async fn follow(
     State(state): State<ApiState>,

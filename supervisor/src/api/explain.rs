@@ -12,18 +12,18 @@ use policies::{
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Answer to `explain`.
+/// Response to `explain`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
     /// `node/n1`, `instance/web`, `failover/f12`.
     pub about: String,
-    /// How it is, in one sentence.
+    /// The current state, in one sentence.
     pub answer: String,
-    /// Why nothing (more) happens; empty: nothing has to.
+    /// What blocks progress; empty if nothing is pending.
     pub waiting: Vec<String>,
-    /// The way there, question by question.
+    /// How the cluster reached this state.
     pub sections: Vec<Section>,
-    /// The answering member's clock.
+    /// The responding member's time, in milliseconds since 1970.
     #[schema(value_type = u64)]
     pub now: Wall,
 }
@@ -37,10 +37,10 @@ pub struct Section {
     pub lines: Vec<Line>,
 }
 
-/// One recorded thing.
+/// One recorded fact.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Line {
-    /// When it was recorded; absent if it is what is believed now.
+    /// When it was recorded; absent for a current observation.
     #[schema(value_type = Option<u64>)]
     pub at: Option<Wall>,
     /// The sentence.
@@ -98,12 +98,15 @@ fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
     let running =
         plan.filter(|plan| !plan.phase.is_over()).map_or(&[][..], |plan| plan_waiting(facts, plan.id));
     let reasons = if believed.is_empty() { committed } else { believed };
-    let mut answer = format!("{name} is {}; it is believed to be {}", record.state, record.verdict);
+    let mut answer = format!("{name} is {}; health: {}", record.state, record.verdict);
     if record.cordoned {
-        answer.push_str("; cordoned: it takes no new instance");
+        answer.push_str("; cordoned, so it is not a failover target");
     }
     if let Some(order) = &record.maintenance {
-        answer.push_str(&format!("; in maintenance by {} ({}): hands off", order.by, order.reason));
+        answer.push_str(&format!(
+            "; in maintenance by {} ({}), so it is not fenced automatically",
+            order.by, order.reason
+        ));
     }
     Some(finish(facts, format!("node/{name}"), answer, &[reasons, running].concat(), sections))
 }
@@ -125,13 +128,11 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
             .extend(facts.view.nodes.get(&record.node).into_iter().flat_map(|node| node.waiting.clone())),
     }
     let belief = node.map_or_else(|| "unknown".to_owned(), |node| node.verdict.to_string());
-    let mut answer = format!(
-        "{name} belongs to {} in {}; that node is believed to be {belief}",
-        record.node, record.epoch
-    );
+    let mut answer =
+        format!("{name} is assigned to {} (epoch {}); node health: {belief}", record.node, record.epoch);
     if let Some(order) = &record.evacuate {
         let Order { by, reason, .. } = &order.order;
-        answer.push_str(&format!("; {by} ordered it to be moved ({reason})"));
+        answer.push_str(&format!("; {by} requested its evacuation ({reason})"));
     }
     Some(finish(facts, format!("instance/{name}"), answer, &reasons, sections))
 }
@@ -145,7 +146,7 @@ fn explain_plan(facts: Facts<'_>, id: PlanId) -> Option<Explanation> {
     let to = plan.decision.spare.as_ref().map(|spare| format!(" to {spare}")).unwrap_or_default();
     let mut answer = format!("{id} {what}{to}: {}", plan.phase);
     if let Some(stuck) = &plan.stuck {
-        answer.push_str(&format!("; stuck, it needs a human: {stuck}"));
+        answer.push_str(&format!("; stuck, needs an operator: {stuck}"));
     }
     let reasons = plan_waiting(facts, id);
     Some(finish(facts, format!("failover/{id}"), answer, reasons, planned(plan)))
@@ -185,16 +186,16 @@ fn seen(facts: Facts<'_>, name: &NodeId) -> Section {
     lines.extend(view.into_iter().flat_map(|node| node.probe_warnings()).map(Line::now));
     for (member, view) in &facts.view.members {
         if let Some(doubt) = &view.doubt {
-            lines.push(Line::now(format!("{member} does not count: {doubt}")));
+            lines.push(Line::now(format!("{member} is not counted: {doubt}")));
         }
     }
     if let Some((power, age)) = view.and_then(|view| view.power) {
         let read = match power {
-            Some(Power::On) => "read power on",
-            Some(Power::Off) => "read power off",
+            Some(Power::On) => "reported power on",
+            Some(Power::Off) => "reported power off",
             None => "did not answer",
         };
-        lines.push(Line::now(format!("its BMC {read} {} ago", crate::time::length(age))));
+        lines.push(Line::now(format!("BMC {read} {} ago", crate::time::length(age))));
     }
     section("seen", lines, "no member has reported on it yet")
 }
@@ -206,13 +207,13 @@ fn judged(record: &NodeRecord) -> Section {
         lines.extend(evidence(record.judged, &record.evidence));
     }
     if let Some(why) = &record.withheld {
-        lines.push(Line::now(format!("not acted on: {why}")));
+        lines.push(Line::now(format!("no action taken: {why}")));
     }
     if let Some(order) = &record.fence_order {
-        lines.push(Line::at(order.at, format!("{} ordered a fence: {}", order.by, order.reason)));
+        lines.push(Line::at(order.at, format!("{} requested a fence: {}", order.by, order.reason)));
     }
     if let Some(order) = &record.confirmed_off {
-        lines.push(Line::at(order.at, format!("{} vouches that it is off: {}", order.by, order.reason)));
+        lines.push(Line::at(order.at, format!("{} confirmed that it is off: {}", order.by, order.reason)));
     }
     section("judged", lines, "no verdict has been committed yet")
 }
@@ -221,12 +222,12 @@ fn planned(plan: &Plan) -> Vec<Section> {
     let attempted = plan.intents.iter().flat_map(attempt).collect();
     let proved = plan.proof.iter().map(|proof| {
         let tokens: Vec<String> = proof.rests_on().map(|token| token.to_string()).collect();
-        Line::now(format!("{proof}; it rests on {}", tokens.join(", ")))
+        Line::now(format!("{proof}; based on log entries {}", tokens.join(", ")))
     });
     let reached = plan.entered.iter().map(|(phase, at)| Line::at(*at, phase.to_string()));
     vec![
         section("planned", decided(plan), "nothing"),
-        section("attempted", attempted, "nothing has been done to the world yet"),
+        section("attempted", attempted, "no action taken yet"),
         section("proved", proved.collect(), "not yet"),
         section("reached", reached.collect(), "nothing yet"),
     ]
@@ -234,12 +235,16 @@ fn planned(plan: &Plan) -> Vec<Section> {
 
 /// One line for each witness: they are compared, so they stand below each other.
 fn evidence(at: Wall, evidence: &Evidence) -> Vec<Line> {
-    let mut lines = vec![format!("{} of {} needed members see it dead", evidence.dead, evidence.needed)];
+    let mut lines = vec![match evidence.dead {
+        0 => "no member reports it down".to_owned(),
+        1 => format!("1 member reports it down, {} required", evidence.needed),
+        dead => format!("{dead} members report it down, {} required", evidence.needed),
+    }];
     lines.extend(evidence.members.iter().map(|(member, sight)| format!("  {member}: {sight}")));
-    lines.extend(evidence.doubts.iter().map(|(member, doubt)| format!("  {member} does not count: {doubt}")));
+    lines.extend(evidence.doubts.iter().map(|(member, doubt)| format!("  {member} is not counted: {doubt}")));
     lines.extend(evidence.power.map(|power| match power {
-        Power::On => "  its BMC: power on".to_owned(),
-        Power::Off => "  its BMC: power off".to_owned(),
+        Power::On => "  BMC: power on".to_owned(),
+        Power::Off => "  BMC: power off".to_owned(),
     }));
     lines.into_iter().map(|line| Line::at(at, line)).collect()
 }
@@ -263,29 +268,29 @@ fn decided(plan: &Plan) -> Vec<Line> {
         (None, _) => format!("{}: fence {from}", plan.id),
     };
     let (policy, version) = policy;
-    let mut lines = vec![Line::at(plan.at, what), Line::at(plan.at, format!("because {from}: {cause}"))];
-    lines.extend(shutdown.map(|time| Line::at(plan.at, format!("its system has {time} to shut down first"))));
+    let mut lines = vec![Line::at(plan.at, what), Line::at(plan.at, format!("cause: {cause}"))];
+    lines.extend(shutdown.map(|time| Line::at(plan.at, format!("{from} has {time} to shut down first"))));
     lines.extend(match start {
         Start::PowerOn => None,
-        Start::Kexec => Some(Line::at(plan.at, "the spare waits hot: it goes on into the instance's kernel")),
+        Start::Kexec => Some(Line::at(plan.at, "hot spare: boots the instance's kernel with kexec")),
         Start::Deploy => {
             let told =
-                "its cloud deploys the instance on the spare, and gives its ports the MAC addresses there";
+                "the cloud deploys the instance on the spare and updates its ports to the spare's MAC addresses";
             Some(Line::at(plan.at, told))
         }
-        Start::PowerCycle => Some(Line::at(plan.at, "the spare waits hot: it is switched off and on")),
+        Start::PowerCycle => Some(Line::at(plan.at, "hot spare: starts with a power cycle")),
     });
     lines.extend(evidence(plan.at, grounds));
     lines.push(Line::at(plan.at, format!("policy {policy} at version {version}")));
     lines
         .extend(gates.iter().map(|gate| Line::at(plan.at, format!("checked {}: {}", gate.name, gate.found))));
-    lines.extend(runners_up.iter().map(|(node, why)| Line::at(plan.at, format!("not {node}: {why}"))));
+    lines.extend(runners_up.iter().map(|(node, why)| Line::at(plan.at, format!("{node} not chosen: {why}"))));
     lines
 }
 
 fn by_hand(done: &ByHand) -> Vec<Line> {
     let Order { by, reason, at, .. } = &done.order;
-    let mut lines = vec![Line::at(*at, format!("{by} ordered it: {reason}"))];
+    let mut lines = vec![Line::at(*at, format!("requested by {by}: {reason}"))];
     lines.extend(attempt(&done.intent));
     lines
 }
@@ -293,15 +298,15 @@ fn by_hand(done: &ByHand) -> Vec<Line> {
 /// The newest backup of an instance; `hactl instance show` has those before it.
 fn backed_up(backup: &Backup) -> Vec<Line> {
     let Order { by, reason, at, .. } = &backup.order;
-    let mut lines = vec![Line::at(*at, format!("{by} ordered backup {}: {reason}", backup.id))];
+    let mut lines = vec![Line::at(*at, format!("{by} requested backup {}: {reason}", backup.id))];
     lines.extend(backup.intents.iter().flat_map(attempt));
-    lines.extend(backup.left().map(|action| Line::now(format!("{action}: not begun yet"))));
+    lines.extend(backup.left().map(|action| Line::now(format!("{action}: not started yet"))));
     lines
 }
 
 fn attempt(intent: &Intent) -> Vec<Line> {
     let Intent { token, leader, at, action, end } = intent;
-    let begun = Some(Line::at(*at, format!("{action} ({token}, recorded by {leader})")));
+    let begun = Some(Line::at(*at, format!("{action} (log entry {token}, leader epoch {leader})")));
     let end = end.as_ref().map(|(outcome, ended)| {
         let after = crate::time::length(ended.since(*at));
         Line::at(*ended, format!("  {} (took {after})", outcome_text(outcome)))
@@ -314,18 +319,18 @@ fn attempt(intent: &Intent) -> Vec<Line> {
 pub fn outcome_text(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Done(Seen::OffTwice { already: true, .. }) => {
-            "done: it was off already, seen twice".to_owned()
+            "done: already off, confirmed twice".to_owned()
         }
         Outcome::Done(Seen::OffTwice { already: false, took }) => {
-            format!("done: seen off twice within {took}")
+            format!("done: confirmed off twice within {took}")
         }
-        Outcome::Done(Seen::On) => "done: seen on".to_owned(),
-        Outcome::Done(Seen::Accepted) => "done, as its BMC says".to_owned(),
+        Outcome::Done(Seen::On) => "done: confirmed on".to_owned(),
+        Outcome::Done(Seen::Accepted) => "done: accepted by the BMC".to_owned(),
         Outcome::Done(Seen::Diagnosed(lines)) => format!("done: {} lines", lines.len()),
         Outcome::Done(Seen::ReadBack(read)) => format!("done: read back {read}"),
-        Outcome::Done(Seen::Asked(words)) => format!("asked, not provable here: {words}"),
+        Outcome::Done(Seen::Asked(words)) => format!("requested, but cannot be verified: {words}"),
         Outcome::Refused(refusal) => format!("refused: {refusal}"),
-        Outcome::Unknown(doubt) => format!("unknown: {doubt}"),
+        Outcome::Unknown(doubt) => format!("outcome unknown: {doubt}"),
     }
 }
 

@@ -265,7 +265,7 @@ impl Facts<'_> {
             what.push(format!("in maintenance{until} by {by}: {reason}"));
         }
         if let Some(mismatch) = record.mismatch() {
-            what.push(format!("its hardware is not as declared: {mismatch}"));
+            what.push(format!("hardware differs from the inventory: {mismatch}"));
         }
         what.extend(record.failed_drill().map(|why| format!("drill failed: {why}")));
         let fence = self.view.nodes.get(name).and_then(|node| node.fence.as_ref()?.summary());

@@ -21,7 +21,7 @@ type IgnoredBody = axum::body::Bytes;
 pub struct NodeCheck {
     #[schema(value_type = String)]
     pub name: NodeId,
-    /// A newer result is on its way: ask again.
+    /// True while a newer check is running; poll again.
     pub pending: bool,
     /// At least one level would work.
     pub fenceable: bool,
@@ -33,7 +33,7 @@ pub struct NodeCheck {
     pub levels: Vec<DeviceCheck>,
 }
 
-/// The newest check of a node's fence devices.
+/// Returns the latest check of a node's fence devices.
 #[utoipa::path(get, path = "/v1/nodes/{name}/check", params(("name" = String, Path)), responses((status = 200, body = NodeCheck), (status = 404, body = Problem)))]
 pub(super) async fn last_check(
     State(state): State<ApiState>,
@@ -49,7 +49,7 @@ pub(super) async fn last_check(
     Ok(Json(NodeCheck { name, pending: fence.pending, fenceable, guid, levels }))
 }
 
-/// Starts a check of a node's fence devices. It switches nothing, but logs in even if the password was refused lately.
+/// Starts a check of a node's fence devices. It does not switch power, but logs in even if the password was recently rejected.
 #[utoipa::path(post, path = "/v1/nodes/{name}/check", params(("name" = String, Path)), responses((status = 200, body = NodeCheck), (status = 404, body = Problem)))]
 pub(super) async fn start_check(
     State(state): State<ApiState>,

@@ -20,7 +20,7 @@ pub(super) struct Wanted {
     since: u64,
 }
 
-/// What this member observed since then, in the bytes of `policies::flight`: records one after the other, in order.
+/// Returns this member's observations since a given time, as a sequence of binary `policies::flight` records.
 #[utoipa::path(get, path = "/v1/flight", params(("since" = u64, Query)), responses((status = 200, content_type = "application/octet-stream", body = Vec<u8>)))]
 pub(super) async fn record(
     State(state): State<ApiState>,

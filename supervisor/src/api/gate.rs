@@ -22,7 +22,7 @@ const GAPS_NAMED_MAX: usize = 5;
 #[derive(Clone, Copy, Debug, Default, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Force {
-    /// True: carry it out even if it leaves an instance or a failure domain without cover.
+    /// If true, proceeds even if an instance or a failure domain loses its protection.
     #[serde(default)]
     force: bool,
 }
@@ -59,7 +59,7 @@ async fn gaps(state: &ApiState, caller: &Caller, command: &Command) -> Result<Ve
     // A copy, for the state's lock must not be held as long as this takes.
     let committed = state.store.read(Clone::clone);
     let gaps = tokio::task::spawn_blocking(move || policies::gaps(&committed, &view, &proposal)).await;
-    gaps.map_err(|error| Problem::broken(format!("work out what it would leave without cover: {error}")))
+    gaps.map_err(|error| Problem::broken(format!("cannot compute the effect on coverage: {error}")))
 }
 
 fn told(gaps: &[Gap], max: usize) -> Vec<String> {

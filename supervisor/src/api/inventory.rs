@@ -30,11 +30,11 @@ const READING_TENTHS: u64 = 9;
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Asked {
-    /// Which of the cloud's free nodes are to be spares: `none` (if it is left out), `available`, `resource-class=CLASS`, `trait=TRAIT`.
+    /// Which of the cloud's free nodes become spares: `none` (default), `available`, `resource-class=CLASS`, `trait=TRAIT`.
     spares: Option<String>,
 }
 
-/// A cloud, against what is described.
+/// A comparison of a cloud with the inventory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProviderInventory {
     /// The cloud.
@@ -42,16 +42,16 @@ pub struct ProviderInventory {
     pub provider: ProviderId,
     /// How many nodes it has.
     pub nodes: u64,
-    /// Each object that is not the same in both.
+    /// Objects that differ.
     pub differences: Vec<DifferenceLine>,
-    /// The cloud's nodes that nobody has described and that are not proposed, with the reason.
+    /// Cloud nodes that are neither in the inventory nor proposed for import, with the reason.
     pub left_out: Vec<RemarkLine>,
     /// What was not compared, or not understood.
     pub notes: Vec<RemarkLine>,
-    /// Documents of what is new, for `apply`.
+    /// Documents of the new objects, for `apply`.
     #[schema(value_type = Object)]
     pub additions: Documents,
-    /// Documents of what is described already, as the cloud has it now; secrets are hidden, and kept by `apply`.
+    /// Documents of existing objects with the cloud's current values. Secrets are hidden, and `apply` keeps them.
     #[schema(value_type = Object)]
     pub changes: Documents,
     /// Why `apply` would refuse the additions as they are.
@@ -66,14 +66,14 @@ impl ProviderInventory {
     }
 }
 
-/// An object that is not the same in both.
+/// An object that differs between the cloud and the inventory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DifferenceLine {
     /// `node/n1`, `instance/web`, ...
     pub object: String,
     /// How it differs.
     pub how: How,
-    /// The keys that do, if it is changed.
+    /// The keys that differ, for a changed object.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fields: Vec<FieldLine>,
 }
@@ -82,11 +82,11 @@ pub struct DifferenceLine {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum How {
-    /// Nobody has described it.
+    /// Only in the cloud.
     New,
-    /// It is described, and otherwise.
+    /// In both, with different values.
     Changed,
-    /// It is described, and the cloud has it no more.
+    /// Only in the inventory.
     Gone,
 }
 
@@ -95,22 +95,22 @@ pub enum How {
 pub struct FieldLine {
     /// The key, as in a document.
     pub key: String,
-    /// What is described; empty: nothing.
+    /// The value in the inventory; empty if unset.
     pub ours: String,
-    /// What the cloud has; empty: nothing.
+    /// The value in the cloud; empty if unset.
     pub theirs: String,
 }
 
-/// Something that is to be said of an object or of several.
+/// A note about one or more objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RemarkLine {
-    /// Of which.
+    /// The objects.
     pub about: String,
-    /// What.
+    /// The note.
     pub text: String,
 }
 
-/// Reads a cloud, and says what of it is not as described.
+/// Compares a cloud with the inventory.
 #[utoipa::path(get, path = "/v1/providers/{name}/inventory", params(("name" = String, Path), Asked), responses((status = 200, body = ProviderInventory), (status = 400, body = Problem), (status = 404, body = Problem), (status = 409, body = Problem)))]
 pub(super) async fn compare(
     State(state): State<ApiState>,
@@ -119,19 +119,22 @@ pub(super) async fn compare(
 ) -> Result<Json<ProviderInventory>, Problem> {
     let name: ProviderId = parse(&name)?;
     let rule = spares.as_deref().unwrap_or("none").parse::<SpareRule>();
-    let rule = rule.map_err(|error| Problem::bad_request(error.to_string(), "nothing was read"))?;
+    let rule =
+        rule.map_err(|error| Problem::bad_request(error.to_string(), "correct `spares` and try again"))?;
     let provider = state.store.read(|committed| committed.providers.get(&name).cloned());
     let provider =
         provider.ok_or_else(|| Problem::not_there(&format!("provider {name}"), "provider list"))?;
     if !matches!(provider.kind, ProviderKind::Openstack { .. }) {
-        let why = format!("provider {name} is not of the kind `openstack`");
-        return Err(Problem::bad_request(why, "only a cloud keeps an inventory of nodes"));
+        let why = format!("provider {name} is not of kind `openstack`");
+        return Err(Problem::bad_request(why, "choose an `openstack` provider from `hactl provider list`"));
     }
     let census = census(&state, &name).await?;
     // A copy, for the state's lock must not be held as long as this takes.
     let committed = state.store.read(Clone::clone);
     let found = tokio::task::spawn_blocking(move || answer(&provider, &rule, &census, &committed)).await;
-    found.map(Json).map_err(|error| Problem::broken(format!("compare the cloud: {error}")))
+    found
+        .map(Json)
+        .map_err(|error| Problem::broken(format!("cannot compare the cloud with the inventory: {error}")))
 }
 
 async fn census(state: &ApiState, name: &ProviderId) -> Result<Census, Problem> {
@@ -142,8 +145,8 @@ async fn census(state: &ApiState, name: &ProviderId) -> Result<Census, Problem> 
     state.ask.send(question).await.map_err(|_| gone())?;
     let census = census.await.map_err(|_| gone())?;
     census.map_err(|why| {
-        let hint = "nothing was changed; docs/openstack.md says what the cloud has to allow";
-        Problem::new(Code::Rejected, format!("read what {name} has: {why}"), hint)
+        let hint = "nothing was changed; docs/openstack.md lists the required permissions";
+        Problem::new(Code::Rejected, format!("cannot read the inventory of {name}: {why}"), hint)
     })
 }
 

@@ -199,15 +199,20 @@ async fn redirect(state: &ApiState, request: Request) -> Response {
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str()).to_owned();
     // A body that is left unread makes an HTTP/1.1 connection end before the client has read the answer.
     if axum::body::to_bytes(request.into_body(), state.config.api.body_bytes_max).await.is_err() {
-        return Problem::new(Code::TooLarge, "the body is too large", "send less at once").into_response();
+        return Problem::new(
+            Code::TooLarge,
+            "the request body is too large",
+            "split it into smaller requests",
+        )
+        .into_response();
     }
     let location = format!("https://{}{path}", leader.api);
     (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, location)]).into_response()
 }
 
 async fn unknown_route(request: Request) -> Problem {
-    let error = format!("there is no {} {}", request.method(), request.uri().path());
-    Problem::new(Code::NotThere, error, "/openapi.json lists what there is")
+    let error = format!("there is no route {} {}", request.method(), request.uri().path());
+    Problem::new(Code::NotThere, error, "see /openapi.json for the routes")
 }
 
 /// Who has an account in a cloud shows a token of its Keystone in this header, as to every service there.
@@ -246,10 +251,10 @@ fn may(caller: Caller, request: &Request) -> Result<Caller, Problem> {
     if caller.role >= needed {
         return Ok(caller);
     }
-    let error = format!("{} is a {} and may not do this", caller.name, caller.role);
+    let error = format!("{} has the role {} and may not do this", caller.name, caller.role);
     let hint = match caller.reach {
-        Reach::Cluster => "ask an operator",
-        Reach::Tenant { .. } => "it needs the role member in the project",
+        Reach::Cluster => "use credentials with the role operator",
+        Reach::Tenant { .. } => "ask the project's administrator for the role member",
     };
     Err(Problem::new(Code::NotAllowed, error, hint))
 }
@@ -269,9 +274,9 @@ async fn tenant_caller(
 
 fn token_caller(tokens: &Tokens, request: &Request) -> Result<Caller, Problem> {
     let unknown = || {
-        let hint = "show a client certificate of the cluster's CA, `Authorization: Bearer` with a token of \
-                    `ha-supervisord token create`, or `X-Auth-Token` with one of a cloud's Keystone";
-        Problem::new(Code::NotAuthenticated, "you have not said who you are", hint)
+        let hint = "send a client certificate signed by the cluster's CA, `Authorization: Bearer` with a token from \
+                    `ha-supervisord token create`, or `X-Auth-Token` with a Keystone token";
+        Problem::new(Code::NotAuthenticated, "not authenticated: credentials are missing or invalid", hint)
     };
     let shown = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
     let token = shown.and_then(|value| value.strip_prefix("Bearer ")).ok_or_else(unknown)?;
@@ -295,7 +300,7 @@ async fn limit_time(State(state): State<ApiState>, request: Request, next: Next)
     match tokio::time::timeout(limit, next.run(request)).await {
         Ok(response) => response,
         Err(_) if reads => {
-            let error = format!("no answer within {}", state.config.api.request_time_max);
+            let error = format!("the request timed out after {}", state.config.api.request_time_max);
             Problem::new(Code::NotYet, error, "try again").into_response()
         }
         Err(_) => Problem::outcome_unknown().into_response(),

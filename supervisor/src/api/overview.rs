@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 const PLACEMENTS_MAX: usize = 8;
 const FINISHED_MAX: usize = 3;
 
-/// Instances and recent failovers in short.
+/// Summary of instances and recent failovers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Overview {
     /// Instances that are down, moving, or would not fail over even if the cluster is armed. Complete only at the leader.
@@ -19,7 +19,7 @@ pub struct Overview {
     pub placements: Vec<Placement>,
     /// The last few finished failovers, newest first.
     pub finished: Vec<FailoverLine>,
-    /// Only in a local answer: the time of the newest event that this member has.
+    /// The time of this member's latest event; present only if `local` is true.
     #[schema(value_type = Option<u64>)]
     pub last_event_at: Option<Wall>,
 }

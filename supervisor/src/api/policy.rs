@@ -22,22 +22,22 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
-/// A change of a policy: single keys, or the whole content.
+/// A policy change: individual keys, or the whole content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Policing {
-    /// `section.key` and its new value, in order. On a policy that does not exist they change the default preset.
+    /// Pairs of `section.key` and new value, in order. A new policy starts from the default preset.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<(String, String)>,
     /// The whole content, instead of changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub policy: Option<Policy>,
-    /// The version that was read; the change is refused if it is another now.
+    /// The expected version; the request is refused if the current version differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub check: Option<LogIndex>,
-    /// Why; kept with the version.
+    /// Reason, recorded in the policy's history.
     pub reason: String,
 }
 
@@ -45,26 +45,26 @@ pub struct Policing {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Deleting {
-    /// The version that was read; the deletion is refused if it is another now.
+    /// The expected version; the request is refused if the current version differs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub check: Option<LogIndex>,
-    /// Why; kept with the version.
+    /// Reason, recorded in the policy's history.
     pub reason: String,
 }
 
 /// One version of a policy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PolicyVersion {
-    /// Its log index; 0 for an untouched preset.
+    /// The log index of this version; 0 for an unmodified preset.
     #[schema(value_type = u64)]
     pub version: LogIndex,
     /// Who made it, why and when.
     #[schema(value_type = Object)]
     pub order: Order,
-    /// What became of the policy with it.
+    /// The status of this version.
     pub became: Became,
-    /// What it changed of the version before; empty for the oldest that is known.
+    /// Changes from the previous version; empty for the oldest one kept.
     #[schema(value_type = Vec<Object>)]
     pub changes: Vec<PolicyChange>,
     /// The whole content.
@@ -72,19 +72,19 @@ pub struct PolicyVersion {
     pub policy: Policy,
 }
 
-/// What became of a policy with a version.
+/// The status of a policy version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Became {
-    /// It counts now.
+    /// The current version.
     InForce,
-    /// It counted until the next version.
+    /// Replaced by a later version.
     Replaced,
     /// The policy was deleted.
     Deleted,
 }
 
-/// All policies.
+/// Lists policies.
 #[utoipa::path(get, path = "/v1/policies", responses((status = 200, body = Vec<PolicyDetail>)))]
 pub(super) async fn list(
     State(state): State<ApiState>,
@@ -93,7 +93,7 @@ pub(super) async fn list(
     Json(facts(&state, &caller, |facts| facts.policies()))
 }
 
-/// One policy.
+/// Returns a policy.
 #[utoipa::path(get, path = "/v1/policies/{name}", params(("name" = String, Path)), responses((status = 200, body = PolicyDetail), (status = 404, body = Problem)))]
 pub(super) async fn get(
     State(state): State<ApiState>,
@@ -105,7 +105,7 @@ pub(super) async fn get(
     found.map(Json).ok_or_else(|| Problem::not_there(&format!("policy {id}"), "policy list"))
 }
 
-/// The versions of a policy that are kept, newest first; a deleted policy has them too.
+/// Lists the stored versions of a policy, newest first. Also works for deleted policies.
 #[utoipa::path(get, path = "/v1/policies/{name}/history", params(("name" = String, Path)), responses((status = 200, body = Vec<PolicyVersion>), (status = 404, body = Problem)))]
 pub(super) async fn history(
     State(state): State<ApiState>,
@@ -154,7 +154,7 @@ impl Facts<'_> {
     }
 }
 
-/// The policy by which an instance is protected, and why.
+/// The policy that protects an instance, and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EffectivePolicy {
     /// The policy.
@@ -170,18 +170,18 @@ pub struct EffectivePolicy {
     pub others: Vec<OtherPolicy>,
 }
 
-/// A policy that applies to an instance and does not protect it.
+/// A policy that matches an instance but was not selected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OtherPolicy {
     /// Its name.
     #[schema(value_type = String)]
     pub name: PolicyId,
-    /// To what it applies.
+    /// Its selector.
     #[schema(value_type = Object)]
     pub applies: Applies,
 }
 
-/// The policy by which an instance is protected, and why.
+/// Returns the policy that protects an instance, and why.
 #[utoipa::path(get, path = "/v1/instances/{name}/policy", params(("name" = String, Path)), responses((status = 200, body = EffectivePolicy), (status = 404, body = Problem)))]
 pub(super) async fn effective(
     State(state): State<ApiState>,
@@ -193,7 +193,7 @@ pub(super) async fn effective(
     found.map(Json).ok_or_else(|| Problem::not_there(&format!("instance {id}"), "instance list"))
 }
 
-/// What policies want of the volumes of their instances and storage cannot do: snapshots and backups.
+/// Lists snapshots and backups that policies require but the storage does not support.
 #[utoipa::path(get, path = "/v1/lint", responses((status = 200, body = Vec<Object>)))]
 pub(super) async fn lint(
     State(state): State<ApiState>,
@@ -202,7 +202,7 @@ pub(super) async fn lint(
     Json(facts(&state, &caller, |facts| Unable::all(facts.state, &facts.view.checks)))
 }
 
-/// What a change of a policy would change now, without making it.
+/// Previews a policy change without applying it.
 #[utoipa::path(post, path = "/v1/policies/{name}/plan", params(("name" = String, Path)), request_body = Policing, responses((status = 200, body = Object), (status = 409, body = Problem)))]
 pub(super) async fn plan(
     State(state): State<ApiState>,
@@ -217,7 +217,7 @@ pub(super) async fn plan(
     let (policy, check) = new_policy(engine.state(), &name, policing)?;
     engine.state().check_version(&name, check).map_err(|why| Problem::rejected(&why))?;
     let preview = tokio::task::spawn_blocking(move || engine.preview(clock::now(), &name, &policy)).await;
-    let preview = preview.map_err(|error| Problem::broken(format!("work out the preview: {error}")))?;
+    let preview = preview.map_err(|error| Problem::broken(format!("cannot compute the preview: {error}")))?;
     preview.map(Json).map_err(|why| Problem::rejected(&why))
 }
 
@@ -263,7 +263,7 @@ fn new_policy(
     }
 }
 
-/// Deletes a policy that nothing rests on.
+/// Deletes an unused policy.
 #[utoipa::path(delete, path = "/v1/policies/{name}", params(("name" = String, Path), Force), request_body = Deleting, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn delete(
     State(state): State<ApiState>,

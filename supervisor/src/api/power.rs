@@ -21,17 +21,17 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
-/// An order to switch a node's power.
+/// A request to power a node on or off.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Powering {
-    /// True: on.
+    /// True to power on, false to power off.
     pub on: bool,
-    /// Why; kept for ever.
+    /// Reason, recorded in the event log.
     pub reason: String,
 }
 
-/// Looks at a node's power now, at each of its fencing levels.
+/// Reads a node's power state from each fence device.
 #[utoipa::path(get, path = "/v1/nodes/{name}/power", params(("name" = String, Path)), responses((status = 200, body = NodePower), (status = 404, body = Problem)))]
 pub(super) async fn look(
     State(state): State<ApiState>,
@@ -63,12 +63,12 @@ fn level(expected: &Identity, device: String, look: Result<Look, Refusal>) -> Le
         Power::Off => "off",
     };
     let stranger = expected.admits(&identity).err().map(|why| why.to_string());
-    let noted = "that is what somebody noted earlier: no BMC was read (describe the device's `bmc`)";
+    let noted = "this is a cached value, not a BMC reading; set the device's `bmc` to read it directly";
     let trouble = stranger.or_else(|| (weight == Weight::Noted).then(|| noted.to_owned()));
     LevelPower { device, power: Some(power.to_owned()), guid: identity.guid, trouble }
 }
 
-/// Switches a node on or off by hand: a free spare, or a node in maintenance.
+/// Powers a free spare or a node in maintenance on or off.
 #[utoipa::path(post, path = "/v1/nodes/{name}/power", params(("name" = String, Path)), request_body = Powering, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn switch(
     State(state): State<ApiState>,
@@ -82,7 +82,7 @@ pub(super) async fn switch(
     propose(&state, &caller, Command::ByHand { node, hand, reason }).await
 }
 
-/// Sends a node's kernel a diagnostic interrupt, on which it dumps and dies.
+/// Sends an NMI to crash a node's kernel and get a dump.
 #[utoipa::path(post, path = "/v1/nodes/{name}/nmi", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn interrupt(
     State(state): State<ApiState>,
@@ -94,7 +94,7 @@ pub(super) async fn interrupt(
     order.propose(|reason| Command::ByHand { node, hand: Hand::Interrupt, reason }).await
 }
 
-/// Drills a free spare: switches it on, waits until it answers, and switches it off. The result is the node's `record.drill`.
+/// Tests a free spare: powers it on, waits for it to respond, and powers it off. The result is in the node's `record.drill`.
 #[utoipa::path(post, path = "/v1/nodes/{name}/drill", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn drill(Path(name): Path<String>, order: Order) -> Result<Json<Committed>, Problem> {
     let node = parse(&name)?;
@@ -127,7 +127,7 @@ mod tests {
         }
         let noted = Look { power: Power::Off, identity: Identity::default(), weight: Weight::Noted };
         let noted = level(&Identity::default(), "ironic:cloud/n1".to_owned(), Ok(noted));
-        assert!(noted.trouble.unwrap().contains("noted earlier"));
+        assert!(noted.trouble.unwrap().contains("cached value"));
         let mute =
             level(&node.identity, "ipmi:bmc".to_owned(), Err(Refusal::Unreachable("no answer".to_owned())));
         assert_eq!((mute.power, mute.trouble), (None, Some("unreachable: no answer".to_owned())));

@@ -11,10 +11,10 @@ use raft_store::{MemberError, ProposeError};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// An answer that says no.
+/// An error response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
-    /// What kind of no.
+    /// The error code.
     pub code: Code,
     /// What is wrong, and whether anything was changed.
     pub error: String,
@@ -22,33 +22,33 @@ pub struct Problem {
     pub hint: String,
 }
 
-/// What kind of no, for programs. Each has one HTTP status and one exit code of `hactl`.
+/// A machine-readable error code. Each maps to one HTTP status and one `hactl` exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Code {
-    /// The request cannot be right, whatever the state: 400.
+    /// The request is invalid: 400.
     BadRequest,
-    /// Nobody has said who they are: 401.
+    /// Credentials are missing or invalid: 401.
     NotAuthenticated,
-    /// They may not do this: 403.
+    /// Permission denied: 403.
     NotAllowed,
-    /// There is no such thing: 404.
+    /// Not found: 404.
     NotThere,
     /// The cluster refused; nothing was changed: 409.
     Rejected,
-    /// It would leave without cover what is covered now; nothing was changed, and `?force=true` does it: 409.
+    /// An instance or a failure domain would lose its protection; nothing was changed. `?force=true` overrides: 409.
     BreaksCoverage,
     /// The member to be added does not answer; nothing was changed. Only with `?verify=true`: 409.
     MemberUnreachable,
-    /// More than the limit: 413.
+    /// The request is too large: 413.
     TooLarge,
-    /// No quorum; nothing was changed, and it may be tried again: 503.
+    /// No quorum; nothing was changed, and it is safe to retry: 503.
     NoQuorum,
-    /// Nothing was changed, and a moment later it will go: 503.
+    /// Temporarily unavailable; nothing was changed, retry shortly: 503.
     NotYet,
-    /// It may have happened: 503.
+    /// The request may or may not have taken effect: 503.
     OutcomeUnknown,
-    /// This member cannot go on: 500.
+    /// Internal error on this member: 500.
     Broken,
 }
 
@@ -75,23 +75,17 @@ impl Problem {
 
     /// There is no such thing: 404.
     pub fn not_there(what: &str, list: &str) -> Self {
-        Problem::new(
-            Code::NotThere,
-            format!("there is no {what}"),
-            format!("`hactl {list}` shows what there is"),
-        )
+        Problem::new(Code::NotThere, format!("there is no {what}"), format!("see `hactl {list}`"))
     }
 
     /// The state machine refused: 409. Nothing was changed.
     pub fn rejected(why: &Rejected) -> Self {
         let hint = match why {
             Rejected::PolicyChanged { .. } => "read the policy again and repeat your change",
-            Rejected::PointOfNoReturn { .. } => {
-                "it goes forward from here; `hactl explain` shows how far it is"
-            }
-            Rejected::NotArmed => "`hactl arm --reason ...` arms it",
+            Rejected::PointOfNoReturn { .. } => "the failover will continue; follow it with `hactl explain`",
+            Rejected::NotArmed => "run `hactl arm --reason TEXT` first",
             Rejected::NotThere { .. } => {
-                "`hactl node list`, `hactl instance list` and `hactl policy list` show what there is"
+                "check the name with `hactl node list`, `hactl instance list` or `hactl policy list`"
             }
             Rejected::BadPolicy { .. }
             | Rejected::Ambiguous { .. }
@@ -114,11 +108,15 @@ impl Problem {
 
     /// It would leave without cover what is covered now: 409.
     pub(super) fn breaks_coverage(count: usize, told: &[String]) -> Self {
-        let what = if count == 1 { "one that has it".to_owned() } else { format!("{count} that have it") };
+        let what = if count == 1 {
+            "1 instance or failure domain".to_owned()
+        } else {
+            format!("{count} instances or failure domains")
+        };
         Problem::new(
             Code::BreaksCoverage,
-            format!("this would leave {what} without cover, so nothing was changed: {}", told.join("; ")),
-            "`--force` (`?force=true`) does it all the same; `hactl coverage` shows what is covered now",
+            format!("refused: {what} would lose protection: {}", told.join("; ")),
+            "nothing was changed; see `hactl coverage`, or override with `--force` (API: `?force=true`)",
         )
     }
 
@@ -127,7 +125,7 @@ impl Problem {
         Problem::new(
             Code::NoQuorum,
             "this member sees no leader: the cluster has no quorum, and nothing was changed",
-            "look at the members with `hactl member list`; a majority of the voters must run and reach each other",
+            "check `hactl member list`; a majority of the voters must be running and able to reach each other",
         )
     }
 
@@ -135,8 +133,8 @@ impl Problem {
     pub fn outcome_unknown() -> Self {
         Problem::new(
             Code::OutcomeUnknown,
-            "the cluster did not confirm in time: the outcome is unknown, it may still happen",
-            "look whether it happened (`hactl events`) before you try again",
+            "the request timed out and its outcome is unknown; it may still take effect",
+            "check `hactl events` before you retry",
         )
     }
 
@@ -153,7 +151,7 @@ impl Problem {
                 Problem::new(Code::TooLarge, error, "apply fewer objects at once")
             }
             ProposeError::AboveLevel { behind, .. } if behind.is_empty() => {
-                Problem::new(Code::NotYet, format!("{error}; the level is being raised"), "try again")
+                Problem::new(Code::NotYet, format!("{error}; the cluster level is being raised"), "try again")
             }
             ProposeError::AboveLevel { behind, .. } => {
                 let behind: Vec<String> = behind.iter().map(ToString::to_string).collect();
@@ -190,9 +188,11 @@ impl Problem {
             MemberError::Behind { .. } | MemberError::Busy => {
                 Problem::new(Code::NotYet, format!("{error}; nothing was changed"), "try again in a moment")
             }
-            MemberError::NotElected { .. } => {
-                Problem::new(Code::Rejected, error.to_string(), "`hactl member list` shows who leads now")
-            }
+            MemberError::NotElected { .. } => Problem::new(
+                Code::Rejected,
+                error.to_string(),
+                "`hactl member list` shows the current leader",
+            ),
             MemberError::OutcomeUnknown { .. } => Problem::outcome_unknown(),
             MemberError::Fatal(_) => Problem::broken(error.to_string()),
         }
@@ -200,7 +200,7 @@ impl Problem {
 
     /// This member cannot go on: 500.
     pub fn broken(error: impl Into<String>) -> Self {
-        let hint = "look at the log of this member; ask another member meanwhile";
+        let hint = "check this member's log, and use another member in the meantime";
         Problem::new(Code::Broken, error, hint)
     }
 

@@ -20,17 +20,17 @@ pub struct ProviderLine {
     /// Its name.
     #[schema(value_type = String)]
     pub name: ProviderId,
-    /// What it is, as in its document.
+    /// Its kind, as in its document.
     pub kind: String,
-    /// Where it is.
+    /// Its address.
     pub address: String,
-    /// Nodes with a port at it.
+    /// Nodes with a port on this provider.
     pub nodes: u64,
-    /// Instances with a volume or a boot source at it.
+    /// Instances with a volume or a boot source on this provider.
     pub instances: u64,
 }
 
-/// All providers.
+/// Lists providers.
 #[utoipa::path(get, path = "/v1/providers", responses((status = 200, body = Vec<ProviderLine>)))]
 pub(super) async fn list(
     State(state): State<ApiState>,

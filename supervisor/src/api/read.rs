@@ -18,12 +18,12 @@ use serde::{Deserialize, Serialize};
 use std::str::FromStr;
 use utoipa::ToSchema;
 
-/// How the answering member is.
+/// The health of the responding member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(super) struct Health {
-    /// The answering member.
+    /// The responding member.
     member: u64,
-    /// The leader that it sees; absent: no quorum, nothing is done.
+    /// The leader that it sees; absent without a quorum, when nothing can fail over.
     leader: Option<u64>,
     /// Log index of the last applied entry.
     applied: u64,
@@ -42,7 +42,7 @@ pub(super) fn facts<T>(state: &ApiState, caller: &Caller, answer: impl FnOnce(Fa
     })
 }
 
-/// Who would take over from whom, and which failure domains could be lost.
+/// Returns each instance's spare, and which failure domains can be lost without an outage.
 #[utoipa::path(get, path = "/v1/coverage", responses((status = 200, body = Object)))]
 pub(super) async fn coverage(State(state): State<ApiState>) -> Result<Json<Coverage>, Problem> {
     work_out_coverage(&state).await.map(Json)
@@ -53,7 +53,7 @@ async fn work_out_coverage(state: &ApiState) -> Result<Coverage, Problem> {
     // A copy, for the state's lock must not be held as long as this takes.
     let committed = state.store.read(Clone::clone);
     let coverage = tokio::task::spawn_blocking(move || Coverage::of(&committed, &view)).await;
-    coverage.map_err(|error| Problem::broken(format!("work out the coverage: {error}")))
+    coverage.map_err(|error| Problem::broken(format!("cannot compute the coverage: {error}")))
 }
 
 /// The same, if this member leads: the others do not know which spares are off.
@@ -64,11 +64,15 @@ async fn coverage_if_leader(state: &ApiState) -> Result<Option<Coverage>, Proble
 
 /// Reads a name of a path; a text that is no name is a 400 that says what a name is.
 pub(super) fn parse<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, Problem> {
-    text.parse()
-        .map_err(|error: T::Err| Problem::bad_request(error.to_string(), "give the name as in the list"))
+    text.parse().map_err(|error: T::Err| {
+        Problem::bad_request(
+            error.to_string(),
+            "use a name or id that `hactl` lists, e.g. db-1 for a node or f123 for a failover",
+        )
+    })
 }
 
-/// Whether this member sees a leader.
+/// Reports whether this member sees a leader.
 #[utoipa::path(get, path = "/healthz", responses((status = 200, body = Health), (status = 503, body = Health)))]
 pub(super) async fn healthz(State(state): State<ApiState>) -> Response {
     let leader = state.store.leader().map(|leader| leader.id.0);
@@ -77,7 +81,7 @@ pub(super) async fn healthz(State(state): State<ApiState>) -> Response {
     (status, Json(Health { member: state.config.member.id, leader, applied })).into_response()
 }
 
-/// The metrics of this member in the Prometheus text form.
+/// Returns this member's metrics in the Prometheus text format.
 #[utoipa::path(get, path = "/metrics", responses((status = 200, content_type = "text/plain", body = String)))]
 pub(super) async fn metrics(State(state): State<ApiState>) -> Result<Response, Problem> {
     let leader = state.store.leader().map(|leader| leader.id);
@@ -94,7 +98,7 @@ pub(super) async fn metrics(State(state): State<ApiState>) -> Result<Response, P
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response())
 }
 
-/// The one-screen status.
+/// Returns the cluster status.
 #[utoipa::path(get, path = "/v1/status", params(("local" = Option<bool>, Query)), responses((status = 200, body = Status)))]
 pub(super) async fn status(
     State(state): State<ApiState>,
@@ -129,13 +133,13 @@ async fn last_event_at(state: &ApiState) -> Option<policies::Wall> {
     match state.store.history().query_seen(newest, |_| true).await {
         Ok(events) => events.last().map(|event| event.at),
         Err(error) => {
-            tracing::warn!(error = policies::causes(&error), "read the newest event");
+            tracing::warn!(error = policies::causes(&error), "cannot read the newest event");
             None
         }
     }
 }
 
-/// All nodes.
+/// Lists nodes.
 #[utoipa::path(get, path = "/v1/nodes", responses((status = 200, body = Vec<NodeLine>)))]
 pub(super) async fn nodes(
     State(state): State<ApiState>,
@@ -144,7 +148,7 @@ pub(super) async fn nodes(
     Json(facts(&state, &caller, |facts| facts.nodes()))
 }
 
-/// One node.
+/// Returns a node.
 #[utoipa::path(get, path = "/v1/nodes/{name}", params(("name" = String, Path)), responses((status = 200, body = NodeDetail), (status = 404, body = Problem)))]
 pub(super) async fn node(
     State(state): State<ApiState>,
@@ -157,7 +161,7 @@ pub(super) async fn node(
         .ok_or_else(|| Problem::not_there(&format!("node {id}"), "node list"))
 }
 
-/// All instances.
+/// Lists instances.
 #[utoipa::path(get, path = "/v1/instances", responses((status = 200, body = Vec<InstanceLine>)))]
 pub(super) async fn instances(
     State(state): State<ApiState>,
@@ -166,7 +170,7 @@ pub(super) async fn instances(
     Json(facts(&state, &caller, |facts| facts.instances()))
 }
 
-/// One instance.
+/// Returns an instance.
 #[utoipa::path(get, path = "/v1/instances/{name}", params(("name" = String, Path)), responses((status = 200, body = InstanceDetail), (status = 404, body = Problem)))]
 pub(super) async fn instance(
     State(state): State<ApiState>,
@@ -178,7 +182,7 @@ pub(super) async fn instance(
     found.map(Json).ok_or_else(|| Problem::not_there(&format!("instance {id}"), "instance list"))
 }
 
-/// Failovers, newest first.
+/// Lists failovers, newest first.
 #[utoipa::path(get, path = "/v1/failovers", responses((status = 200, body = Vec<FailoverLine>)))]
 pub(super) async fn failovers(
     State(state): State<ApiState>,
@@ -187,7 +191,7 @@ pub(super) async fn failovers(
     Json(facts(&state, &caller, |facts| facts.failovers()))
 }
 
-/// One failover.
+/// Returns a failover.
 #[utoipa::path(get, path = "/v1/failovers/{id}", params(("id" = String, Path)), responses((status = 200, body = FailoverDetail), (status = 404, body = Problem)))]
 pub(super) async fn failover(
     State(state): State<ApiState>,
@@ -199,7 +203,7 @@ pub(super) async fn failover(
     found.map(Json).ok_or_else(|| Problem::not_there(&format!("failover {id}"), "failover list"))
 }
 
-/// Seen? Judged? Planned? Attempted? Proved?
+/// Explains why the cluster acted on a node, instance or failover, or what it is waiting for.
 #[utoipa::path(get, path = "/v1/explain/{target}", params(("target" = String, Path)), responses((status = 200, body = Explanation), (status = 404, body = Problem)))]
 pub(super) async fn explanation(
     State(state): State<ApiState>,
@@ -207,6 +211,6 @@ pub(super) async fn explanation(
     Path(target): Path<String>,
 ) -> Result<Json<Explanation>, Problem> {
     let found = facts(&state, &caller, |facts| explain(facts, &target));
-    let hint = "`hactl node list`, `hactl instance list` and `hactl failover list` show what there is";
+    let hint = "check the name with `hactl node list`, `hactl instance list` or `hactl failover list`";
     found.map(Json).map_err(|error| Problem::new(Code::NotThere, error.to_string(), hint))
 }

@@ -63,7 +63,7 @@ pub async fn serve(
         }
     };
     if tokio::time::timeout(GOODBYE, all_ended).await.is_err() {
-        tracing::info!(open = connections.len(), "closing API connections that did not end in time");
+        tracing::info!(open = connections.len(), "closing API connections that are still open at shutdown");
     }
 }
 
@@ -77,7 +77,7 @@ async fn accept(
         Ok((stream, address)) => Some((stream, address, place)),
         Err(error) => {
             // Out of file descriptors is the usual reason; without a pause this would spin.
-            tracing::warn!(%error, "accept an API connection");
+            tracing::warn!(%error, "cannot accept an API connection");
             tokio::time::sleep(Duration::from_millis(50)).await;
             None
         }
@@ -95,7 +95,7 @@ async fn connection(
     let header_time = Duration::from_millis(limits.header_time_max.0);
     // Small answers must not wait for an acknowledgement (Nagle); that it cannot be set only costs time.
     if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%address, %error, "set TCP_NODELAY");
+        tracing::debug!(%address, %error, "cannot set TCP_NODELAY");
     }
     let Some(acceptor) = acceptor else {
         let peer = Peer { caller: None, address };
@@ -105,10 +105,10 @@ async fn connection(
     let stream = match tokio::time::timeout(header_time, handshake).await {
         Ok(Ok(stream)) => stream,
         Ok(Err((error, stream))) => {
-            tracing::debug!(%address, %error, "TLS handshake");
+            tracing::debug!(%address, %error, "TLS handshake failed");
             return let_the_alert_arrive(stream, header_time).await;
         }
-        Err(_) => return tracing::debug!(%address, "TLS handshake took too long"),
+        Err(_) => return tracing::debug!(%address, "TLS handshake timed out"),
     };
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let peer = Peer { caller: certificate.and_then(caller_of_certificate), address };
@@ -142,7 +142,7 @@ async fn requests(
         }
     };
     if let Err(error) = ended {
-        tracing::debug!(%address, %error, "API connection");
+        tracing::debug!(%address, %error, "API connection failed");
     }
 }
 
@@ -164,6 +164,6 @@ async fn told(stop: &mut watch::Receiver<bool>) {
 /// A panic in one connection ends that connection only, but it is our mistake and must be seen.
 fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
-        tracing::error!(%error, "an API connection's task ended badly");
+        tracing::error!(%error, "API connection task failed");
     }
 }

@@ -20,42 +20,42 @@ pub struct SpareLine {
     /// Its name.
     #[schema(value_type = String)]
     pub name: NodeId,
-    /// What its BMC said last: `on`, `off`, `no answer`; `null` if this member never asked it.
+    /// The last BMC reading: `on`, `off`, `no answer`; `null` if this member has not queried it.
     pub power: Option<String>,
-    /// It is on, and its agent waits for an instance.
+    /// True for a hot spare: powered on, with its agent waiting for an instance.
     pub waits_hot: bool,
-    /// Its last takeover: how it was started, and how long it took from the proof that the old node was cut off until the
-    /// instance was seen on it; `null` if there was none.
+    /// Its last takeover: the start method, and the time from the completed fence until the instance was running; `null` if there
+    /// was none.
     #[schema(value_type = Option<Object>)]
     pub takeover: Option<LastTakeover>,
-    /// No new instance.
+    /// True if it is excluded as a failover target.
     pub cordoned: bool,
-    /// Hands off.
+    /// True if automatic fencing is suspended for it.
     pub maintenance: bool,
-    /// Serial number that is printed on it.
+    /// Chassis serial number.
     pub serial: Option<String>,
-    /// Its logical CPUs, as far as they are known.
+    /// Number of logical CPUs, if known.
     pub cpus: Option<u32>,
-    /// Its memory, likewise.
+    /// Its memory, if known.
     #[schema(value_type = Option<String>)]
     pub memory: Option<Bytes>,
-    /// Its hardware, as declared and as found, one kind a line.
+    /// Its declared and detected hardware, one kind per line.
     pub hardware: Vec<String>,
-    /// When it was fenced because it had failed or did not start, as far as it is remembered.
+    /// The recorded times at which it was fenced after a failure or a failed start.
     #[schema(value_type = Vec<u64>)]
     pub strikes: Vec<Wall>,
-    /// Failure domains it stands in.
+    /// Its failure domains.
     pub domains: BTreeMap<String, String>,
     /// Instances that would move to it if their node were lost now.
     #[schema(value_type = Vec<String>)]
     pub covers: Vec<InstanceId>,
-    /// Instances for which it would do.
+    /// Instances whose requirements it meets.
     pub fits: u64,
-    /// Why it would not do for others.
+    /// Why it does not fit the other instances.
     pub misses: Vec<String>,
 }
 
-/// All spares.
+/// Lists spares.
 #[utoipa::path(get, path = "/v1/spares", responses((status = 200, body = Vec<SpareLine>)))]
 pub(super) async fn list(
     State(state): State<ApiState>,
@@ -64,8 +64,7 @@ pub(super) async fn list(
     let view = state.view.borrow().clone();
     let committed = state.store.read(Clone::clone);
     let uses = tokio::task::spawn_blocking(move || policies::spare_uses(&committed, &view)).await;
-    let uses =
-        uses.map_err(|error| Problem::broken(format!("work out what the spares are good for: {error}")))?;
+    let uses = uses.map_err(|error| Problem::broken(format!("cannot match spares to instances: {error}")))?;
     Ok(Json(facts(&state, &caller, |facts| facts.spares(&uses))))
 }
 

@@ -101,9 +101,10 @@ pub(super) fn may_use(caller: &Caller, method: &Method, route: Option<&str>) -> 
 }
 
 fn not_for_tenants(caller: &Caller) -> Problem {
-    let error = format!("{} may not do this: it is for operators of the cluster", caller.name);
-    let hint = "a tenant may use, for its own instances and failovers, `instance list` and `show`, `instance evacuate`, `instance backup`, \
-                `failover list`, `show`, `approve` and `cancel`, `explain`, `events` and `policy effective`";
+    let error = format!("{} may not do this: only cluster operators can", caller.name);
+    let hint = "tenants can use these commands on their own instances and failovers: `instance list` and `show`, \
+                `instance evacuate`, `instance backup`, `failover list`, `show`, `approve` and `cancel`, `explain`, \
+                `events` and `policy effective`";
     Problem::new(Code::NotAllowed, error, hint)
 }
 
@@ -300,21 +301,19 @@ pub(super) fn denied(why: &Denied) -> Problem {
     let (code, hint) = match why {
         Denied::NoCloud | Denied::Unknown => (
             Code::NotAuthenticated,
-            "get a new token of the cloud whose project the instances belong to, and show it as `X-Auth-Token`",
+            "get a new Keystone token for the project that owns the instances, and send it as `X-Auth-Token`",
         ),
         Denied::WhichCloud | Denied::NotThere => (
             Code::BadRequest,
-            "name the provider whose Keystone knows you: `X-HA-Provider: NAME` (`hactl --os-provider NAME`)",
+            "name the provider that issued your token: `X-HA-Provider: NAME` (`hactl --os-provider NAME`)",
         ),
-        Denied::NoProject => {
-            (Code::NotAllowed, "enter with a project: it is as a project that one is a tenant here")
-        }
+        Denied::NoProject => (Code::NotAllowed, "log in with a project-scoped token"),
         Denied::NoRole(_) => {
-            (Code::NotAllowed, "ask who administers the project for the role reader or member")
+            (Code::NotAllowed, "ask the project's administrator for the role reader or member")
         }
         Denied::CannotTell(_) => (
             Code::NotYet,
-            "nothing was done; try again when that Keystone answers. The log of this member says what is wrong; operators are let in with their certificates",
+            "nothing was done; retry when Keystone is available. This member's log has the cause. Operator certificates still work",
         ),
     };
     Problem::new(code, why.to_string(), hint)

@@ -24,11 +24,11 @@ impl Detection {
             )?,
             probe_faults: gauges(
                 "ha_node_probe_fault",
-                "1 if this member cannot use a probe of the node, and why.",
+                "1 if this member cannot run one of the node's probes.",
             )?,
             unjudged: gauges(
                 "ha_node_unjudged",
-                "1 if members miss the node and reach no verdict, and why; reported by the leader.",
+                "1 if the node is silent and the members cannot reach a verdict; reported by the leader.",
             )?,
         })
     }

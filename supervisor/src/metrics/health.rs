@@ -14,9 +14,10 @@ pub(crate) struct Health {
 
 impl Health {
     pub(super) fn new(r: &Registry) -> Result<Self, MetricsError> {
-        let help = "When a certificate that this member read at its start expires.";
+        let help = "Expiry time of each certificate that this member loaded at start-up.";
         let certificates = gauges(r, "ha_certificate_expiry_timestamp_seconds", help, &["certificate"])?;
-        let notices = Opts::new("ha_webhook_notices_total", "Notices for the webhook: `sent` or `lost`.");
+        let notices =
+            Opts::new("ha_webhook_notices_total", "Webhook notifications, by result: `sent` or `lost`.");
         let notices = add(r, IntCounterVec::new(notices, &["result"]))?;
         for result in ["sent", "lost"] {
             notices.with_label_values(&[result]);
@@ -37,8 +38,12 @@ impl Health {
 
 pub(super) fn describe(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsError> {
     let Scene { state, view, me, .. } = scene;
-    let up =
-        gauges(r, "ha_member_up", "1 if the leader hears the member; reported by the leader.", &["member"])?;
+    let up = gauges(
+        r,
+        "ha_member_up",
+        "1 if the member is in contact with the leader; reported by the leader.",
+        &["member"],
+    )?;
     for id in scene.members.iter().filter(|_| scene.leader == Some(me)) {
         up.with_label_values(&[&id.0.to_string()]).set(i64::from(is_up(view, *id)));
     }
@@ -52,7 +57,7 @@ pub(super) fn describe(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsErro
     let placed = gauges(
         r,
         "ha_instance_info",
-        "1; where the instance `name` runs, and its policy.",
+        "Always 1; the labels give each instance's node and policy.",
         &["name", "node", "policy"],
     )?;
     for (name, record) in &state.instances {
@@ -65,7 +70,7 @@ pub(super) fn describe(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsErro
         began.with_label_values(&[plan.decision.from.as_str(), trigger]).set(timestamp(plan.at));
     }
     if let Some(bytes) = resident_bytes() {
-        add(r, IntGauge::new("ha_resident_memory_bytes", "Memory that this member's process holds."))?
+        add(r, IntGauge::new("ha_resident_memory_bytes", "Resident memory of this member's process."))?
             .set(bytes);
     }
     Ok(())

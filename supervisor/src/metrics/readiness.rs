@@ -22,7 +22,7 @@ pub(super) fn describe_fences(r: &Registry, coverage: &Coverage) -> Result<(), M
 }
 
 pub(super) fn describe_drills(r: &Registry, state: &ClusterState) -> Result<(), MetricsError> {
-    let help = "1 if the spare failed its last drill and is still counted on; absent: never drilled.";
+    let help = "1 if the spare failed its last drill and is still a failover target; absent if it was never drilled.";
     let failed = add(r, IntGaugeVec::new(Opts::new("ha_spare_drill_failed", help), &["node"]))?;
     for (node, record) in state.nodes.iter().filter(|(_, record)| record.drill.is_some()) {
         failed.with_label_values(&[node.as_str()]).set(i64::from(record.failed_drill().is_some()));

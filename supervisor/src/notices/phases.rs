@@ -65,7 +65,7 @@ fn sentence(plan: &Plan, phase: Phase, at: Wall) -> String {
         (Phase::Starting, Some((instance, spare))) => format!("starting {instance} on {spare}"),
         (Phase::Done, Some((instance, spare))) => format!("{instance} runs on {spare} after {took}"),
         (Phase::Moving | Phase::Starting | Phase::Done, None) => format!("{from} is fenced after {took}"),
-        (Phase::Replaced, _) => format!("given up after {took}; another failover takes over"),
+        (Phase::Replaced, _) => format!("abandoned after {took}; another failover takes over"),
         (Phase::Cancelled, _) => format!("cancelled; {from} was not fenced"),
     }
 }

@@ -57,7 +57,7 @@ pub(super) fn of_cluster(
         add(
             DISARMED,
             "cluster".to_owned(),
-            "the cluster is disarmed; `hactl status` says by whom and why".to_owned(),
+            "the cluster is disarmed; run `hactl status` to see who disarmed it and why".to_owned(),
         );
     }
     let (up, down): (Vec<MemberId>, Vec<MemberId>) = members.iter().partition(|id| is_up(view, **id));
@@ -90,10 +90,15 @@ pub(super) fn of_cluster(
     }
     for (name, record) in state.nodes.iter().filter(|(_, record)| record.maintenance.is_none()) {
         if let Some(why) = &record.withheld {
-            node(WITHHELD, name, &format!("has failed and is not acted on ({})", word(why)), "explain");
+            node(
+                WITHHELD,
+                name,
+                &format!("has failed, but its failover is blocked ({})", word(why)),
+                "explain",
+            );
         }
         if matches!(record.state, NodeState::Quarantined { .. }) {
-            node(QUARANTINED, name, "is quarantined and waits for repair and release", "explain");
+            node(QUARANTINED, name, "is quarantined until it is repaired and released", "explain");
         }
         let Some(fence) = view.nodes.get(name).and_then(|node| node.fence.as_ref()) else { continue };
         if let Some(fault) = fence.blocker() {

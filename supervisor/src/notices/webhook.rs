@@ -25,13 +25,13 @@ pub enum WebhookError {
     NotSet,
     #[error("the webhook must be one http:// or https:// URL; give it to `ha-supervisord webhook set`")]
     Url,
-    #[error("access the webhook's URL")]
+    #[error("cannot access the webhook's URL")]
     File(#[source] FileError),
     #[error("cannot reach the webhook; check its URL, the firewall and its certificate")]
     Send(#[source] reqwest::Error),
     #[error("the webhook answered {0}; check its URL and the receiver's log")]
     Status(StatusCode),
-    #[error("set up the webhook's client")]
+    #[error("cannot set up the webhook's client")]
     Task(#[source] tokio::task::JoinError),
 }
 

@@ -153,7 +153,7 @@ async fn bad_requests_name_the_key_and_change_nothing() {
 
     let twice = format!("{NODE}{NODE}");
     let refused = client.order::<Committed>(Method::POST, "/v1/apply", &node(&twice)).await.unwrap_err();
-    assert!(problem(refused).error.contains("node/n1 is described twice"));
+    assert!(problem(refused).error.contains("node/n1 is defined twice"));
     assert!(daemon.store.read(|state| state.nodes.is_empty()));
 
     let refused = client.order::<Committed>(Method::POST, "/v1/nodes/n9/fence", &reason()).await.unwrap_err();

@@ -16,7 +16,7 @@ fn a_node_hangs_and_its_instance_goes_on_at_a_spare() {
     let room = dir.path().join("demo");
     let mut demo = Command::new(env!("CARGO_BIN_EXE_demo"));
     let said = run(demo.args(["--once", "--kind", "hang", "--dir"]).arg(&room)).unwrap();
-    let row = said.lines().find(|line| line.starts_with("hang ") && line.ends_with("holds"));
-    assert!(row.is_some(), "no row that holds in:\n{said}");
+    let row = said.lines().find(|line| line.starts_with("hang ") && line.ends_with("passed"));
+    assert!(row.is_some(), "no row that passed in:\n{said}");
     assert!(room.join("1-hang/findings.json").exists(), "the findings are kept beside the logs");
 }

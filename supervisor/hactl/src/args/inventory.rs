@@ -33,10 +33,10 @@ pub(crate) struct Export {
 pub(crate) struct Import {
     /// A CSV file, an Ansible inventory, or documents as for `apply`; `-` is standard input.
     pub(crate) file: PathBuf,
-    /// What a column or Ansible variable holds: a key of `node set`, `name`, `instance`, `policy`, or `ignore`.
+    /// Map a column or Ansible variable to a `node set` key, `name`, `instance`, `policy` or `ignore`.
     #[arg(long, value_name = "HEADER=KEY")]
     pub(crate) column: Vec<String>,
-    /// A value for nodes that have none. For a secret write `KEY=-`, as with `node set`.
+    /// Value to use where a node lacks this key. For a secret write `KEY=-`, as with `node set`.
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) default: Vec<String>,
     /// Only these hosts or Ansible groups.
@@ -54,7 +54,7 @@ pub(crate) struct Import {
     after_help = "Example:\n  hactl node set db-1 domains.rack=r2 labels.old-\n  hactl node set db-1 bmc.user=ha bmc.password=-\n  hactl node set db-1 fencing.2.address=10.0.9.12 --dry-run"
 )]
 pub(crate) struct NodeSet {
-    /// The node.
+    /// Node name.
     pub(crate) name: String,
     /// KEY=VALUE sets a key of the node's document, KEY- removes it. For a secret write KEY=-: it is prompted for, or
     /// read from a line of standard input. Lists count from 1; `bmc` is the node's first BMC.

@@ -58,7 +58,7 @@ pub(super) fn edited(node: &Node, edits: &[Edit]) -> Result<Node, String> {
     let mut document = serde_json::to_value(node).map_err(|error| error.to_string())?;
     for Edit { key, value } in edits {
         if key == "name" {
-            return Err("a node cannot be renamed; describe a new one and delete this one".to_owned());
+            return Err("a node cannot be renamed; add a new one and delete this one".to_owned());
         }
         let path = full_key(node, key);
         let steps = steps(&path);

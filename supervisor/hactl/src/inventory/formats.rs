@@ -36,7 +36,7 @@ impl Text {
                 (path.display().to_string(), std::fs::File::open(path).and_then(|mut file| fill(&mut file)))
             }
         };
-        if read.map_err(|error| format!("open {file}: {error}"))? as u64 > FILE_BYTES_MAX {
+        if read.map_err(|error| format!("cannot open {file}: {error}"))? as u64 > FILE_BYTES_MAX {
             return Err(format!("{file} is larger than {} MiB; split it", FILE_BYTES_MAX >> 20));
         }
         Text::decode(file, &bytes)

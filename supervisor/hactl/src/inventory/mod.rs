@@ -46,7 +46,7 @@ impl Session {
 
     async fn replace(&self, documents: Documents, writing: Writing) -> Done {
         if documents == Documents::default() {
-            tell("warning: the file describes nothing; check that it is the right one\n")?;
+            tell("warning: the file contains no objects; check that it is the right one\n")?;
         }
         if writing.dry_run {
             return self.print_dry_run(documents, writing).await;

@@ -1,6 +1,6 @@
 //! What would happen: the plan of a policy, the coverage of losses.
 
-use super::{Screen, Tone};
+use super::{Screen, Tone, counted};
 use policies::{
     Changed, Checked, Concession, Cover, Coverage, Fate, InstanceId, Loss, LossTold, NodeId, PolicyId,
     Preview, Unable, given_up,
@@ -17,7 +17,7 @@ pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -
     }
     let mut text = match new {
         true => format!("Policy {name} would be created.\n"),
-        false => format!("Policy {name} at version {version} protects {instances} instances.\n"),
+        false => format!("Policy {name} at version {version} protects {}.\n", counted(instances, "instance")),
     };
     let mut part = |title: &str, lines: Vec<String>| {
         if !lines.is_empty() {
@@ -60,10 +60,10 @@ fn both<K: Display, T>(changed: &BTreeMap<K, Changed<T>>, told: impl Fn(&T) -> S
 
 fn fate_told(fate: &Fate, screen: &Screen) -> String {
     match fate {
-        Fate::LeftAlone => "left alone".to_owned(),
+        Fate::LeftAlone => "no action".to_owned(),
         Fate::Fenced { spare: None } => screen.tint(Tone::Bad, "fenced"),
         Fate::Fenced { spare: Some(spare) } => screen.tint(Tone::Bad, &format!("fenced, {spare} takes over")),
-        Fate::Withheld(why) => screen.tint(Tone::Careful, &format!("not acted on ({why})")),
+        Fate::Withheld(why) => screen.tint(Tone::Careful, &format!("not fenced ({why})")),
     }
 }
 
@@ -77,15 +77,15 @@ fn cover_told(cover: &Cover, screen: &Screen) -> String {
 }
 
 fn lesser(spare: &NodeId, gives_up: &[Concession], screen: &Screen) -> String {
-    screen.tint(Tone::Careful, &format!("{spare} (gives up {})", given_up(gives_up)))
+    screen.tint(Tone::Careful, &format!("{spare} (waives {})", given_up(gives_up)))
 }
 
 fn loss_told(loss: &LossTold, screen: &Screen) -> String {
     let LossTold { covered, of, held } = loss;
     match held {
         Some(held) => screen.tint(Tone::Bad, &format!("no, automatic fencing would stop ({held})")),
-        None if covered == of => screen.tint(Tone::Good, &format!("all {of} instances")),
-        None => screen.tint(Tone::Bad, &format!("{covered} of {of} instances")),
+        None if covered == of => screen.tint(Tone::Good, &format!("yes ({})", counted(of, "instance"))),
+        None => screen.tint(Tone::Bad, &format!("{covered} of {}", counted(of, "instance"))),
     }
 }
 
@@ -126,7 +126,7 @@ pub(crate) fn losing(domain: &str, loss: &Loss, screen: &Screen) -> String {
     let spare = |name: &InstanceId, spare: &Option<NodeId>| match (spare, loss.gives_up.get(name)) {
         (Some(spare), None) => screen.tint(Tone::Good, spare.as_str()),
         (Some(spare), Some(gives_up)) => lesser(spare, gives_up, screen),
-        (None, _) => screen.tint(Tone::Bad, "none is left"),
+        (None, _) => screen.tint(Tone::Bad, "no spare left"),
     };
     let rows = loss.spares.iter().map(|(name, node)| vec![name.to_string(), spare(name, node)]).collect();
     text.push_str(&screen.table(&["INSTANCE", "SPARE"], rows, "No instance runs there."));

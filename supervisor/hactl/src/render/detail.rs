@@ -1,7 +1,7 @@
 //! One thing in full: a node, an instance, a failover, a policy, an explanation, an event.
 
 use super::layout::one_line;
-use super::{Screen, Tone, failovers, or_dash};
+use super::{Screen, Tone, counted, failovers, or_dash};
 use crate::archive::BundleContents;
 use crate::context::ContextDetail;
 use policies::{
@@ -181,7 +181,7 @@ fn device(device: &FenceDevice) -> String {
         }
         FenceDevice::Ironic { provider, node, bmc: None } => format!("Ironic of {provider}, node {node}"),
         FenceDevice::Ironic { provider, node, bmc: Some(bmc) } => {
-            format!("Ironic of {provider}, node {node}; read by {}", self::device(bmc))
+            format!("Ironic of {provider}, node {node}; power read from {}", self::device(bmc))
         }
     }
 }
@@ -316,8 +316,11 @@ fn after(length: policies::Millis) -> String {
 pub(crate) fn policy(detail: &PolicyDetail) -> Result<String, toml::ser::Error> {
     let body = toml::to_string(&detail.policy)?;
     Ok(format!(
-        "# policy {}, version {}, by {}, protects {} instances\n{body}",
-        detail.name, detail.version, detail.order.by, detail.instances
+        "# policy {}, version {}, by {}, protects {}\n{body}",
+        detail.name,
+        detail.version,
+        detail.order.by,
+        counted(detail.instances, "instance")
     ))
 }
 
@@ -374,11 +377,18 @@ pub(crate) fn explanation(explanation: &Explanation, screen: &Screen) -> String 
         }
     }
     for section in &explanation.sections {
-        let mut question = section.question.clone();
-        if let Some(first) = question.get_mut(0..1) {
-            first.make_ascii_uppercase();
-        }
-        text.push_str(&format!("\n{}?\n", screen.tint(Tone::Strong, &question)));
+        let heading = match section.question.as_str() {
+            "seen" => "Observations",
+            "judged" => "Verdict",
+            "planned" => "Plan",
+            "attempted" => "Actions",
+            "proved" => "Proof of fencing",
+            "reached" => "Phases",
+            "done by hand" => "Manual actions",
+            "backed up" => "Last backup",
+            other => other,
+        };
+        text.push_str(&format!("\n{}\n", screen.tint(Tone::Strong, heading)));
         for line in &section.lines {
             let at = line.at.map_or_else(String::new, |at| time::clock(at, &screen.zone));
             text.push_str(format!("  {at:<12}  {}\n", line.text).trim_start_matches('\n'));

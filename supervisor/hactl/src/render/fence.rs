@@ -48,7 +48,7 @@ fn steps(level: &DeviceCheck, has_guid: bool) -> Vec<(&'static str, String)> {
     let permission = match level.permission {
         Permission::Granted => "may switch power",
         Permission::Denied => "denied",
-        Permission::Unverified => "not verified: only switching would show it",
+        Permission::Unverified => "not verified: this would require switching power",
     };
     let speed = format!("allow {} for a fence, {} for a power-on", level.fence_needs, level.start_needs);
     let mut steps = vec![

@@ -1,6 +1,6 @@
 //! What a cloud has, against what is described: `hactl openstack import` and `hactl openstack drift`.
 
-use super::{Screen, Tone, or_dash};
+use super::{Screen, Tone, counted, or_dash};
 use supervisor::api::{DifferenceLine, How, ProviderInventory, RemarkLine};
 
 /// `hactl openstack import`: all differences, what was left out and what to do next.
@@ -61,8 +61,10 @@ fn next(found: &ProviderInventory) -> String {
         (Some(why), _) => text.push_str(&format!("\nThe new objects cannot be imported: {why}\n")),
         (None, 0) => {}
         (None, _) => text.push_str(&format!(
-            "\nNext: `hactl openstack import {provider} --apply` (with the same --spares) adds {nodes} nodes, {instances} instances.\n\
-             `--document` prints them for review and `hactl apply -f`.\n"
+            "\nNext: `hactl openstack import {provider} --apply` (with the same --spares) adds {} and {}.\n\
+             `--document` prints them for review and `hactl apply -f`.\n",
+            counted(nodes, "node"),
+            counted(instances, "instance")
         )),
     }
     if found.drifted() > 0 {

@@ -153,7 +153,7 @@ pub(crate) fn members(members: &Members, screen: &Screen) -> String {
     screen.table(
         &headers,
         members.members.iter().map(row).collect(),
-        "This member belongs to no cluster yet.",
+        "This member has not joined a cluster yet.",
     )
 }
 
@@ -208,7 +208,7 @@ pub(crate) fn contexts(contexts: &[ContextDetail], screen: &Screen) -> String {
         columns(screen, first, wide, vec![])
     };
     let headers = columns(screen, vec!["CURRENT", "NAME", "ENDPOINTS"], vec!["CA", "CERT", "TOKEN"], vec![]);
-    screen.table(&headers, contexts.iter().map(row).collect(), "The file names no context.")
+    screen.table(&headers, contexts.iter().map(row).collect(), "The file defines no contexts.")
 }
 
 /// `rack=r1,pdu=p2`: one word, so that columns stay aligned for `awk`.

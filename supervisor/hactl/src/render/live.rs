@@ -32,7 +32,7 @@ pub(crate) fn live(live: Option<&Live>, screen: &Screen, area: Rect, buffer: &mu
     let height = usize::from(area.height);
     let mut lines = match live {
         Some(live) => body(live, screen, height.saturating_sub(1), usize::from(area.width)),
-        None => vec![Line::from("Asking the cluster ...")],
+        None => vec![Line::from("Connecting to the cluster ...")],
     };
     lines.truncate(height.saturating_sub(1));
     lines.resize(height.saturating_sub(1), Line::default());
@@ -272,7 +272,7 @@ mod tests {
         shown.events.truncate(2);
         golden("watch_quiet_80x24", &text(&shown, 80, 24));
         let asking = drawn(None, &screen(), 40, 3);
-        assert!(asking.backend().to_string().starts_with("\"Asking the cluster ..."));
+        assert!(asking.backend().to_string().starts_with("\"Connecting to the cluster ..."));
     }
 
     #[test]

@@ -56,6 +56,14 @@ enum Tone {
     Strong,
 }
 
+/// `1 node`, `2 nodes`.
+fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    match count.to_string().as_str() {
+        "1" => format!("1 {noun}"),
+        count => format!("{count} {noun}s"),
+    }
+}
+
 impl Screen {
     /// The text in its colour (ECMA-48 SGR), or plain.
     fn tint(&self, tone: Tone, text: &str) -> String {

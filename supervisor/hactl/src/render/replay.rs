@@ -37,7 +37,7 @@ pub(crate) fn replayed(replayed: &Replayed, screen: &Screen) -> String {
     let headers = ["DIFFERENCE", "NODE", "TROUBLE SINCE", "CURRENT", "CANDIDATE", "RECOVERED", "DOWNTIME"];
     text.push_str(&screen.table(&headers, rows, "No difference: both would have done the same."));
     if let Some(more) = replay.differences.len().checked_sub(ROWS_MAX).filter(|more| *more > 0) {
-        text.push_str(&format!("... and {more} more; -o json has all\n"));
+        text.push_str(&format!("... and {more} more; use -o json to see all\n"));
     }
     if replay.differs() {
         text.push_str(&by_node(replayed));
@@ -70,7 +70,7 @@ fn members(replayed: &Replayed, screen: &Screen) -> String {
         "No member has a record.",
     );
     for (member, why) in &replayed.missing {
-        text.push_str(&screen.tint(Tone::Bad, &format!("{member}: its record is missing: {why}")));
+        text.push_str(&screen.tint(Tone::Bad, &format!("{member}: records unavailable: {why}")));
         text.push('\n');
     }
     text

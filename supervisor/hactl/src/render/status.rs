@@ -110,8 +110,8 @@ pub(crate) fn stale_notice(status: &Status, screen: &Screen) -> String {
 
 fn age(status: &Status, screen: &Screen) -> String {
     let heard = match status.majority_age() {
-        Some(age) => format!("last heard a majority {} ago", time::length(age)),
-        None => "has not heard a majority since it started".to_owned(),
+        Some(age) => format!("last had contact with a majority {} ago", time::length(age)),
+        None => "has had no contact with a majority since it started".to_owned(),
     };
     let last = status.overview.as_ref().and_then(|it| it.last_event_at);
     let last = last.map(|at| format!("\nLast recorded change: {}.", screen.at(at))).unwrap_or_default();
@@ -170,7 +170,7 @@ fn armed(status: &Status, screen: &Screen) -> String {
         true => format!("{} ({by})", screen.tint(Tone::Good, "yes")),
         false => {
             let until =
-                order.until.map_or_else(String::new, |until| format!(", armed again {}", screen.at(until)));
+                order.until.map_or_else(String::new, |until| format!(", re-arms {}", screen.at(until)));
             format!("{} ({by}{until})", screen.tint(Tone::Careful, "no, monitoring only"))
         }
     }
@@ -199,7 +199,7 @@ pub(super) fn members(status: &Status, screen: &Screen) -> String {
     for member in status.members.iter().filter(late) {
         let since = match member.report_age_ms {
             Some(age) => format!("silent for {}", time::length(Millis(age))),
-            None => "never heard".to_owned(),
+            None => "never reported".to_owned(),
         };
         text.push_str(&screen.tint(Tone::Bad, &format!(", member {} {since}", member.id.0)));
     }

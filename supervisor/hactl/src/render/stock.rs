@@ -46,7 +46,7 @@ pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
     let first =
         vec!["NAME", "STATE", "POWER", "TAKEOVER", "CPUS", "MEMORY", "STRIKES", "DOMAINS", "FITS", "COVERS"];
     let headers = columns(screen, first, vec!["SERIAL", "HARDWARE"], vec!["UNFIT"]);
-    let none = "There is no spare. Add one with `hactl spare add`, or free one with `hactl node release`.";
+    let none = "No spares. Add one with `hactl spare add`, or free one with `hactl node release`.";
     screen.table(&headers, spares.iter().map(row).collect(), none)
 }
 

@@ -320,7 +320,7 @@ fn a_node_shows_what_was_declared_what_was_found_and_what_is_missing() {
     golden("instance_show_requires", &super::instance(&facts.instance(&name("db")).unwrap(), &screen));
     let attention = facts.attention();
     assert!(
-        attention.iter().any(|line| format!("{line:?}").contains("its hardware is not as declared")),
+        attention.iter().any(|line| format!("{line:?}").contains("hardware differs from the inventory")),
         "{attention:?}"
     );
 }

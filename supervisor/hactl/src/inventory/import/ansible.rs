@@ -283,7 +283,7 @@ fn load(path: &Path, depth: usize, notes: &mut Vec<String>) -> Result<Variables,
         let paths = path
             .read_dir()
             .and_then(|dir| dir.map(|it| Ok(it?.path())).collect::<std::io::Result<BTreeSet<_>>>());
-        for path in paths.map_err(|error| format!("list {}: {error}", path.display()))? {
+        for path in paths.map_err(|error| format!("cannot list {}: {error}", path.display()))? {
             let name = path.file_name().unwrap_or_default().to_string_lossy();
             let is_yaml = path.extension().is_none_or(|it| it == "yml" || it == "yaml" || it == "json");
             if is_yaml && !name.starts_with('.') && !name.ends_with('~') {
@@ -357,7 +357,7 @@ fn literal(text: &str) -> Cell {
         }
         (Some(_), _) => Err("has escapes or text after its quotes"),
         (None, Some(number)) if number.trim().parse::<u64>().is_ok() => Ok(number.trim().to_owned()),
-        (None, Some(_)) => Err("ends in a comment, which Ansible takes for part of the value"),
+        (None, Some(_)) => Err("ends in a comment, which Ansible treats as part of the value"),
         (None, None) => Ok(text.to_owned()),
     }
 }

@@ -33,14 +33,14 @@ pub(super) fn read(key: &str, header: &str, cell: &str) -> Result<Option<String>
         return match cell.trim() == cell {
             true => Ok(Some(text.to_owned()).filter(|text| !text.chars().all(|c| "*•".contains(c)))),
             false => Err(
-                "blanks around it may or may not belong to the secret; remove them, or empty the cell to be asked",
+                "leading or trailing spaces may be part of the secret; remove them, or empty the cell to be prompted",
             ),
         };
     }
     let value = match key {
         "name" | "instance" | "policy" => {
             let name = text.to_lowercase().parse::<NodeId>();
-            name.map_err(|_| "not a name; use 1 to 63 letters, digits, '-', '.' and '_'")?.to_string()
+            name.map_err(|_| "invalid name; use 1 to 63 letters, digits, '-', '.' and '_'")?.to_string()
         }
         "bmc.address" => match text.split_once("://") {
             Some(("http" | "https", rest)) => {
@@ -56,7 +56,7 @@ pub(super) fn read(key: &str, header: &str, cell: &str) -> Result<Option<String>
             whole(text).ok_or("not a whole number; write only digits")?.to_owned()
         }
         "probe.tcp" | "probe.icmp" => address(text)?.to_owned(),
-        "boot_macs" => macs(text).ok_or("not MAC addresses; write them like 52:54:00:12:34:56")?,
+        "boot_macs" => macs(text).ok_or("invalid MAC address; write it like 52:54:00:12:34:56")?,
         "capabilities.memory" => memory(header, text)
             .ok_or("the size is unclear; write a whole number and a unit, like 256 GiB")?,
         _ if key != "bmc.ca" && text.contains(char::is_control) => {
@@ -100,7 +100,7 @@ fn address(text: &str) -> Result<&str, &'static str> {
     if is_word || !host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c)) {
         Err("not one address; write one IP address or host name")
     } else if !host.contains(char::is_alphabetic) {
-        Err("not a clear IP address; write four numbers from 0 to 255 without leading zeros")
+        Err("ambiguous IP address; write four numbers from 0 to 255 without leading zeros")
     } else {
         Ok(text)
     }

@@ -184,7 +184,7 @@ impl Table {
             let unread = cells().find_map(|cell| cell.as_ref().err());
             let meaning = match meaning {
                 Meaning::Key(key) => {
-                    unread.map_or_else(|| key.clone(), |why| format!("{key} (not where it {why})"))
+                    unread.map_or_else(|| key.clone(), |why| format!("{key} (skipped where it {why})"))
                 }
                 Meaning::Unclear(key) => format!("unclear, not used; perhaps --column '{header}={key}'"),
                 Meaning::Unused => "not used".to_owned(),

@@ -50,7 +50,7 @@ pub(super) fn read(
                 mistakes.push(format!("{place} has the same {key} as {first}; each needs its own"));
             } else if spelling != value && key.starts_with("domains.") {
                 mistakes.push(format!(
-                    "{place}: {key} differs from {first} only in case; spell one domain one way"
+                    "{place}: {key} differs from {first} only in case; use the same spelling for both"
                 ));
             }
         }
@@ -106,7 +106,7 @@ fn values(
                 let (other, first) = values.entry(key.clone()).or_insert((header, value.clone()));
                 if *first != value {
                     mistake(&format!(
-                        "column {other:?} gives another {key}; rename one, or choose with --column '{other}={key}'"
+                        "column {other:?} has a different {key}; rename one, or choose with --column '{other}={key}'"
                     ));
                 }
             }
@@ -120,7 +120,7 @@ fn values(
 
 pub(super) fn fill(servers: &mut [Server], defaults: &[Edit]) -> Result<(), String> {
     for Edit { key, value } in defaults {
-        let value = value.as_ref().ok_or("an import removes no keys; use `hactl node set NODE KEY-`")?;
+        let value = value.as_ref().ok_or("an import cannot remove keys; use `hactl node set NODE KEY-`")?;
         for server in servers.iter_mut().filter(|server| server.get(key).is_none()) {
             match key.as_str() {
                 "policy" => server.default_policy = Some(value.clone()),
@@ -161,11 +161,11 @@ pub(super) fn warnings(Amending { before, documents }: &Amending) -> String {
     let active: BTreeSet<_> = documents.instances.iter().map(|instance| &instance.node).collect();
     let new = || documents.nodes.iter().filter(|node| !old.contains(&node.name));
     let spares = listed(new().filter(|node| !active.contains(&node.name))).map(|nodes| {
-        format!("warning: without an instance these become spares, which a failover may take: {nodes}. Name what a server runs in a column `instance`.\n")
+        format!("warning: these nodes have no instance and become spares, which a failover may take: {nodes}. Add a column `instance` for servers that are in use.\n")
     });
     let unwatched =
         listed(new().filter(|node| node.probe.is_empty() && node.agent_key.is_none())).map(|nodes| {
-            format!("warning: nothing watches {nodes}. Set probe.tcp or agent_key with `hactl node set`.\n")
+            format!("warning: nothing monitors {nodes}. Set probe.tcp or agent_key with `hactl node set`.\n")
         });
     spares.into_iter().chain(unwatched).collect()
 }
@@ -246,7 +246,7 @@ impl Server {
         if let Some(port) = self.values.remove("bmc.port") {
             address = with_port(&address, &port);
             if !address.ends_with(&format!(":{port}")) {
-                return Err("the BMC's address has another port than bmc.port; keep one".to_owned());
+                return Err("the port in the BMC's address differs from bmc.port; keep one".to_owned());
             }
         }
         let (driver, key, complete) = match (is_redfish, address.contains("://")) {

@@ -85,7 +85,7 @@ fn what_is_ambiguous_is_named() {
         (with("Rack", "r1\nN1,b2,ha,p,r1"), "line 3 has the same name as line 2"),
         (with("Rack", "r1,r2"), "more cells"),
         (with("Notes", "\"19 inch\nn2,b2,ha,p,"), "line 2: a quote is never closed"),
-        (SHEET.replace("hunter2", "hunter2 "), "blanks around it"),
+        (SHEET.replace("hunter2", "hunter2 "), "leading or trailing spaces"),
         (SHEET.replace("BMC password", "Password"), "bmc.password is missing for n1"),
         (SHEET.replace("b1", "https://b1/"), "bmc.fingerprint is missing"),
         ("PK\x03\x04".to_owned(), "save the sheet as CSV"),

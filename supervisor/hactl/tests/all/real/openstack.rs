@@ -41,13 +41,13 @@ async fn a_cloud_is_imported_and_later_changes_are_told_and_taken_one_by_one() {
     // A look has changed nothing, and what is printed as a document is what `apply` takes.
     assert_eq!(daemon.store.read(|state| state.nodes.len()), 0);
     let (code, document, _) = run(&daemon, &[&import[..], &["--document"]].concat());
-    assert!(code == 0 && document.starts_with("# What is new at cloud.\n"), "{document}");
+    assert!(code == 0 && document.starts_with("# New objects in cloud.\n"), "{document}");
     let (code, said, _) =
         apply(&daemon, &document.replace("name = \"bm-2\"", "name = \"bm-2\"\nlabels = { pool = \"gold\" }"));
     assert!(code == 0 && said.contains("instance/web-1 created"), "{said}");
     assert_eq!(
         run(&daemon, &[&import[..], &["--apply"]].concat()).1,
-        "There is nothing new, and nothing was changed.\n"
+        "Nothing new to import; nothing was changed.\n"
     );
     let (code, said, _) = run(&daemon, &["openstack", "drift", "cloud"]);
     assert_eq!((code, said.as_str()), (0, "cloud has 3 nodes; the inventory matches.\n"));
@@ -89,9 +89,9 @@ async fn what_cannot_be_read_is_told_and_changes_nothing() {
     assert_eq!(apply(&daemon, rack).0, 0);
     for (args, code, why) in [
         (&["import", "cloud", "--spares", "all"][..], 2, "invalid rule for spares \"all\""),
-        (&["import", "rack"], 2, "is not of the kind `openstack`"),
+        (&["import", "rack"], 2, "is not of kind `openstack`"),
         (&["import", "nobody"], 1, "there is no provider nobody"),
-        (&["drift", "rack"], 255, "is not of the kind `openstack`"),
+        (&["drift", "rack"], 255, "is not of kind `openstack`"),
     ] {
         let (found, _, said) = run(&daemon, &[&["openstack"], args].concat());
         assert!(found == code && said.contains(why), "{args:?}: {found} {said}");
@@ -100,6 +100,9 @@ async fn what_cannot_be_read_is_told_and_changes_nothing() {
                 user = { by = \"application-credential\", id = \"x\" }\n";
     assert_eq!(apply(&daemon, gone).0, 0);
     let (code, _, said) = run(&daemon, &["openstack", "import", "cloud"]);
-    assert!(code == 1 && said.contains("read what cloud has: ") && !said.contains("c-secret"), "{said}");
+    assert!(
+        code == 1 && said.contains("cannot read the inventory of cloud: ") && !said.contains("c-secret"),
+        "{said}"
+    );
     daemon.end().await;
 }

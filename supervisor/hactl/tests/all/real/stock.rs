@@ -75,7 +75,7 @@ async fn a_spare_comes_covers_and_goes() {
         let before = daemon.store.read(|state| state.applied);
         let (code, said, told) = run(&daemon, order);
         assert!(code == 1 && said.is_empty(), "{order:?}: {said}{told}");
-        assert!(told.contains("without cover, so nothing was changed: instance/web: "), "{told}");
+        assert!(told.contains("would lose protection: instance/web: "), "{told}");
         assert!(told.contains("`--force`"), "{told}");
         assert_eq!(daemon.store.read(|state| state.applied), before);
     }
@@ -91,7 +91,7 @@ async fn a_spare_comes_covers_and_goes() {
     assert!(code == 2 && said.contains("\"s2\" is not \"s1\": nothing was done"), "{said}");
     let (code, said, _) = run(&daemon, &["spare", "remove", "s1", "--reason", "RMA", "--yes", "s1"]);
     assert_eq!((code, said.as_str()), (0, "admin deleted node/s1: RMA\n"));
-    assert!(run(&daemon, &["spare", "list"]).1.starts_with("There is no spare"));
+    assert!(run(&daemon, &["spare", "list"]).1.starts_with("No spares"));
     assert_eq!(add(&daemon, "s1", "127.0.0.9", &password).0, 0, "the name may be used again");
     daemon.end().await;
 }

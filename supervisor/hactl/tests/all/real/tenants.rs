@@ -246,8 +246,8 @@ async fn whoever_is_not_known_is_told_what_to_do() {
         assert!(found == code && said.is_empty() && told.contains(words), "{user}: {found} {said}{told}");
     };
     refused("wrong", 6, "enter the cloud");
-    refused("revoked", 6, "Keystone does not know your token (any more)");
-    refused("tom", 6, "none of the roles reader, member and admin in the project aaaa");
+    refused("revoked", 6, "your Keystone token is invalid or has expired");
+    refused("tom", 6, "need the role reader, member or admin in project aaaa");
     refused("anna", 2, "did you mean `ann`?");
     keystone.grant("ann");
     assert_eq!(run(&daemon, "later", &list).0, 0);
@@ -264,7 +264,10 @@ async fn whoever_is_not_known_is_told_what_to_do() {
     assert_eq!(apply(&daemon, &provider("other", gone)).0, 0);
     let patient = ["instance", "list", "--timeout", "3s", "--os-provider", "other"];
     let (code, _, told) = run(&daemon, "later", &patient);
-    assert!(code == 4 && told.contains("the Keystone of other cannot be asked who you are"), "{code} {told}");
+    assert!(
+        code == 4 && told.contains("cannot validate your token with the Keystone of other"),
+        "{code} {told}"
+    );
     assert_eq!(program::run(&daemon, &["instance", "list"]).0, 0);
     assert_eq!(program::run(&daemon, &["instance", "list", "--os-provider", "cloud"]).0, 2);
     let proposal =

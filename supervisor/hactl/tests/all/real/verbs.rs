@@ -443,7 +443,7 @@ async fn members_come_and_go_and_what_is_left_is_still_bundled() {
         "{told}"
     );
     let found = parts(&file);
-    assert!(found["hactl.json"].contains("no quorum stands behind this"), "{}", found["hactl.json"]);
+    assert!(found["hactl.json"].contains("not confirmed by a quorum"), "{}", found["hactl.json"]);
     assert!(found.contains_key("policies.json") && found.contains_key("members/m1/metrics.txt"));
     one.end().await;
 }
