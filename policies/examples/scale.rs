@@ -66,7 +66,22 @@ impl Leader {
         leader.commit(Command::Describe(Box::new(documents(nodes))));
         leader.input(Input::Leader { leader: Some(me) });
         leader.commit(Command::TookOver { member: me, boot: BootId(1) });
+        let mut state = leader.engine.state().clone();
+        state.level = Level::NEWEST;
+        state.nodes.values_mut().for_each(|record| record.verdict = Verdict::Healthy);
+        leader.input(Input::Installed(Box::new(state.clone())));
+        for node in state.nodes.keys().cloned() {
+            let change = watch::Change::Heard { boot: BootId(1), epoch: Epoch(1) };
+            leader.input(Input::Changed { node, change });
+        }
+        leader.now += 5_000;
+        leader.pass();
         leader
+    }
+
+    /// An entry of an operator is followed by a pass at once; a tick may not be.
+    fn pass(&mut self) {
+        self.commit(Command::Note { text: String::new() });
     }
 
     fn input(&mut self, input: Input) -> Vec<Output> {
@@ -88,6 +103,8 @@ impl Leader {
         let active =
             state.nodes.values_mut().filter(|record| matches!(record.state, NodeState::Active { .. }));
         for record in active.take(nodes) {
+            let change = watch::Change::Silent { since: Mono(0) };
+            self.input(Input::Changed { node: record.node.name.clone(), change });
             record.verdict = Verdict::Failed(Cause::Silent);
         }
         self.input(Input::Installed(Box::new(state)));
@@ -124,11 +141,11 @@ fn main() {
     let now = Now { mono: Mono(leader.now), wall: Wall(leader.now) };
     println!("view                    {:?}", median(|| timed(|| leader.engine.view(now))));
     println!("clone of the engine     {:?}", median(|| timed(|| leader.engine.clone())));
-    let quiet = median(|| timed(|| leader.input(Input::Tick)));
+    let quiet = median(|| timed(|| leader.pass()));
     leader.fail(1_000);
-    let busy = median(|| timed(|| leader.input(Input::Tick)));
+    let busy = median(|| timed(|| leader.pass()));
     println!(
-        "placement of 1000       {:?} (a tick with 1000 failed nodes, less one with none)",
+        "placement of 1000       {:?} (a pass with 1000 failed nodes, less one with none)",
         busy.saturating_sub(quiet)
     );
     let leader = Leader::new(nodes);
