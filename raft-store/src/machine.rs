@@ -16,6 +16,7 @@ use openraft::{
 use policies::{ClusterState, Command, LeaderEpoch, LogIndex, Proposal, causes};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::task::JoinError;
 
 type IoError = StorageIOError<u64>;
 type StoredMembership = openraft::StoredMembership<u64, Address>;
@@ -90,33 +91,46 @@ impl Machine {
         self.announce(StoreEvent::Installed(Arc::new(state)));
     }
 
-    fn apply_one(&mut self, entry: Entry) -> Reply {
+    async fn apply_one(&mut self, entry: Entry) -> Result<Reply, JoinError> {
         self.applied = Some(entry.log_id);
         match entry.payload {
-            EntryPayload::Blank => Reply(None),
+            EntryPayload::Blank => Ok(Reply(None)),
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
-                Reply(None)
+                Ok(Reply(None))
             }
             EntryPayload::Normal(proposal) => {
                 let (index, by) = (entry.log_id.index, entry.log_id.leader_id);
                 if let Command::TookOver { .. } = proposal.command {
                     self.remember_leadership(Some((LeaderEpoch(index), by.term, by.node_id)));
                 }
-                self.apply_proposal(LogIndex(index), proposal)
+                self.apply_proposal(LogIndex(index), Arc::new(proposal)).await
             }
         }
     }
 
-    fn apply_proposal(&self, index: LogIndex, proposal: Proposal) -> Reply {
+    async fn apply_proposal(&self, index: LogIndex, proposal: Arc<Proposal>) -> Result<Reply, JoinError> {
+        // Documents are checked against the whole inventory. On the runtime, or under the lock, that could cost the leadership.
+        let mut beside = None;
+        if matches!(proposal.command.unforced(), Command::Describe(_) | Command::Piece { last: true, .. }) {
+            let mut next = self.state.read().unwrap_or_else(PoisonError::into_inner).clone();
+            let proposal = Arc::clone(&proposal);
+            beside = Some(self.disk.workers.run(move || (next.apply(index, &proposal), next)).await?);
+        }
         // Announced under the lock: whoever reads this state finds its event already on the way. Neither waits.
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
-        let result = state.apply(index, &proposal);
+        let result = match beside {
+            Some((result, next)) => {
+                *state = next;
+                result
+            }
+            None => state.apply(index, &proposal),
+        };
         if let Ok(applied) = &result {
             self.history.record(&applied.events);
         }
-        self.announce(StoreEvent::Applied { index, proposal: Arc::new(proposal) });
-        Reply(Some(result))
+        self.announce(StoreEvent::Applied { index, proposal });
+        Ok(Reply(Some(result)))
     }
 }
 
@@ -140,7 +154,13 @@ impl RaftStateMachine<Types> for Machine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        Ok(entries.into_iter().map(|entry| self.apply_one(entry)).collect())
+        let mut replies = vec![];
+        for entry in entries {
+            let id = entry.log_id;
+            let reply = self.apply_one(entry).await;
+            replies.push(reply.map_err(|error| IoError::apply(id, AnyError::error(causes(&error))))?);
+        }
+        Ok(replies)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
