@@ -33,13 +33,14 @@ pub(super) struct Health {
 pub(super) fn facts<T>(state: &ApiState, caller: &Caller, answer: impl FnOnce(Facts<'_>) -> T) -> T {
     let view = state.view.borrow().clone();
     let now = clock::wall();
-    state.store.read(|committed| match &caller.reach {
+    let committed = &state.store.read(Clone::clone);
+    match &caller.reach {
         Reach::Cluster => answer(Facts { state: committed, view: &view, now }),
         Reach::Tenant { tenant, .. } => {
             let (own, view) = tenant::part(committed, &view, tenant);
             answer(Facts { state: &own, view: &view, now })
         }
-    })
+    }
 }
 
 /// Returns each instance's spare, and which failure domains can be lost without an outage.
@@ -84,16 +85,17 @@ pub(super) async fn healthz(State(state): State<ApiState>) -> Response {
 /// Returns this member's metrics in the Prometheus text format.
 #[utoipa::path(get, path = "/metrics", responses((status = 200, content_type = "text/plain", body = String)))]
 pub(super) async fn metrics(State(state): State<ApiState>) -> Result<Response, Problem> {
-    let leader = state.store.leader().map(|leader| leader.id);
-    let me = state.config.me();
-    let progress = &state.store.progress();
     let coverage = coverage_if_leader(&state).await?;
-    let coverage = coverage.as_ref();
-    let view = &state.view.borrow().clone();
-    let members = &state.store.members().iter().map(|member| member.id).collect::<Vec<_>>();
-    let text = state.store.read(|committed| {
+    // Several series for each node: in a large cluster that takes longer than a Raft heartbeat.
+    let text = tokio::task::spawn_blocking(move || {
+        let (me, leader) = (state.config.me(), state.store.leader().map(|leader| leader.id));
+        let (progress, coverage) = (&state.store.progress(), coverage.as_ref());
+        let view = &state.view.borrow().clone();
+        let members = &state.store.members().iter().map(|member| member.id).collect::<Vec<_>>();
+        let committed = &state.store.read(Clone::clone);
         state.metrics.text(Scene { state: committed, me, leader, progress, coverage, view, members })
     });
+    let text = text.await.map_err(|error| Problem::broken(format!("cannot collect the metrics: {error}")))?;
     let text = text.map_err(|error| Problem::broken(policies::causes(&error)))?;
     Ok(([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response())
 }
