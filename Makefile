@@ -34,6 +34,11 @@ bench: build ## Measure failovers; prints medians and ranges (RUNS=10)
 	@target/release/demo --bench-fence $(RUNS)
 	@target/release/demo --bench-policy $(RUNS)
 
+.PHONY: bench-scale
+NODES ?= 10000
+bench-scale: build ## Measure CPU, memory and detection time with many nodes (NODES=10000; PROGRAMS=DIR: of another build)
+	@target/release/demo --bench-scale $(NODES) $(if $(PROGRAMS),--programs "$(PROGRAMS)")
+
 build: ## Build everything that runs, optimised
 	@$(CARGO) build --release --quiet --locked --workspace --bins
 

@@ -42,6 +42,12 @@ struct Cli {
     /// Measure how long a policy change takes to reach all members, this many times
     #[arg(long, value_name = "RUNS", conflicts_with_all = ["once", "bench", "bench_fence"], value_parser = clap::value_parser!(u16).range(1..))]
     bench_policy: Option<u16>,
+    /// Measure CPU, memory and detection time with this many emulated nodes
+    #[arg(long, value_name = "NODES", conflicts_with_all = ["once", "bmc", "bench", "bench_fence", "bench_policy"], value_parser = clap::value_parser!(u16).range(10..))]
+    bench_scale: Option<u16>,
+    /// Measure the ha-supervisord and hactl in this directory
+    #[arg(long, value_name = "DIR", requires = "bench_scale")]
+    programs: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
@@ -56,7 +62,10 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: &Cli) -> Result<()> {
-    let home = Home::prepare(cli.dir.as_deref(), "demo", cli.bmc)?;
+    let mut home = Home::prepare(cli.dir.as_deref(), "demo", cli.bmc)?;
+    if let Some(programs) = &cli.programs {
+        home.measure(programs)?;
+    }
     let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
     runtime.block_on(async {
         // Signals are caught before anything is started that they would have to end.
@@ -72,6 +81,9 @@ fn run(cli: &Cli) -> Result<()> {
         };
         let kinds = if cli.kind.is_empty() { Kind::ALL.to_vec() } else { cli.kind.clone() };
         let work = async {
+            if let Some(nodes) = cli.bench_scale {
+                return demo::bench_scale(&home, usize::from(nodes)).await;
+            }
             match (cli.bench, cli.bench_fence, cli.bench_policy) {
                 (Some(runs), ..) => demo::bench(&home, usize::from(runs)).await,
                 (None, Some(runs), _) => demo::bench_fence(&home, usize::from(runs)).await,
@@ -79,7 +91,7 @@ fn run(cli: &Cli) -> Result<()> {
                 (None, None, None) => demo::once(&home, &kinds).await,
             }
         };
-        if cli.once || cli.bench.is_some() || cli.bench_fence.is_some() || cli.bench_policy.is_some() {
+        if cli.once || cli.bench.or(cli.bench_fence).or(cli.bench_policy).or(cli.bench_scale).is_some() {
             // Dropping the work kills every process that it started.
             tokio::select! {
                 done = work => Ok(done?),

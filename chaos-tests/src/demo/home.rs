@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 /// The file by which a demo knows its own directory; locked while a demo runs there.
 const MARK: &str = ".ha-demo";
 const PROGRAMS: [&str; 4] = ["ha-supervisord", "hactl", "rack", "ha-agent"];
+/// The programs that a benchmark can take from another build.
+const MEASURED: [&str; 2] = ["ha-supervisord", "hactl"];
 
 /// Whose BMCs the nodes have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -39,6 +41,8 @@ impl Bmcs {
 pub struct Home {
     dir: PathBuf,
     programs: PathBuf,
+    /// Where [`MEASURED`] are.
+    measured: PathBuf,
     bmcs: Bmcs,
     /// Held as long as the demo runs.
     _lock: Flock<File>,
@@ -65,7 +69,17 @@ impl Home {
         let dir = dir.map_or_else(|| programs.parent().unwrap_or(&programs).join(usual), Path::to_owned);
         let dir = std::path::absolute(&dir).map_err(system(format!("find {}", dir.display())))?;
         let lock = claim(&dir)?;
-        Ok(Home { dir, programs, bmcs, _lock: lock })
+        Ok(Home { dir, measured: programs.clone(), programs, bmcs, _lock: lock })
+    }
+
+    /// Takes `ha-supervisord` and `hactl` from this directory.
+    ///
+    /// # Errors
+    /// [`DemoError::NotBuilt`] if one is missing.
+    pub fn measure(&mut self, programs: &Path) -> Result<(), DemoError> {
+        self.measured = programs.to_owned();
+        let missing = MEASURED.iter().map(|name| self.program(name)).find(|path| !path.exists());
+        missing.map_or(Ok(()), |path| Err(DemoError::NotBuilt(path)))
     }
 
     pub fn dir(&self) -> &Path {
@@ -77,7 +91,7 @@ impl Home {
     }
 
     pub fn program(&self, name: &str) -> PathBuf {
-        self.programs.join(name)
+        if MEASURED.contains(&name) { self.measured.join(name) } else { self.programs.join(name) }
     }
 
     pub(super) fn bmcs(&self) -> Bmcs {

@@ -17,7 +17,9 @@
 mod bench;
 mod bench_fence;
 mod bench_policy;
+mod bench_scale;
 pub(crate) mod cluster;
+mod crowd;
 pub(crate) mod error;
 mod failover;
 mod findings;
@@ -41,6 +43,7 @@ pub(crate) mod watched;
 pub use bench::bench;
 pub use bench_fence::bench_fence;
 pub use bench_policy::bench_policy;
+pub use bench_scale::bench_scale;
 pub use error::DemoError;
 pub use home::{Bmcs, Home};
 pub use kind::Kind;

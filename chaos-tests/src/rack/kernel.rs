@@ -76,7 +76,7 @@ async fn answer(listener: TcpListener, world: Arc<World>, node: NodeId, machine:
 
 /// Lets the accept queue hold one connection and fills it, unless it is full already. A connection that is closed stays
 /// in the queue until it is accepted.
-async fn fall_silent(listener: &TcpListener) -> io::Result<()> {
+pub(crate) async fn fall_silent(listener: &TcpListener) -> io::Result<()> {
     SockRef::from(listener).listen(0)?;
     match timeout(FILL_MAX, TcpStream::connect(listener.local_addr()?)).await {
         Ok(filled) => filled.map(drop),

@@ -45,7 +45,7 @@ pub use world::{Report, Status};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Locks plain data. A panic elsewhere cannot have left it half changed: no critical section here can panic.
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
