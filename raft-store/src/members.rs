@@ -32,7 +32,7 @@ pub enum MemberError {
     /// The id is taken, with another address. Ids are never used again.
     #[error("{0} is already a member, with different addresses")]
     Taken(MemberId),
-    #[error("{0} does not vote; promote it first")]
+    #[error("{0} is a learner; make it a voter with `hactl member add` first")]
     NotAVoter(MemberId),
     #[error("{id} does not answer at {address}: {why}")]
     Unreachable { id: MemberId, address: String, why: String },
@@ -44,7 +44,7 @@ pub enum MemberError {
     LosesQuorum { answering: usize, voters: usize },
     #[error("{id} is still {behind} log entries behind")]
     Behind { id: MemberId, behind: u64 },
-    #[error("{0} is the only voter; a cluster without voters can never decide anything again")]
+    #[error("{0} is the only voter and cannot be removed; add another member first")]
     LastVoter(MemberId),
     #[error("another membership change or leadership transfer is still in progress")]
     Busy,
@@ -57,7 +57,7 @@ pub enum MemberError {
         /// What happened instead of an answer.
         why: String,
     },
-    #[error("this member's memory is dead: {0}")]
+    #[error("this member's store has failed: {0}")]
     Fatal(String),
 }
 
@@ -89,9 +89,9 @@ impl Store {
         let changed = tokio::time::timeout(Duration::from_millis(limit.0), changed).await.map_err(late)?;
         changed.map(|_written| ()).map_err(|error| match error {
             RaftError::Fatal(fatal) => MemberError::Fatal(fatal.to_string()),
-            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => {
-                MemberError::OutcomeUnknown { why: "leadership was lost meanwhile".to_owned() }
-            }
+            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => MemberError::OutcomeUnknown {
+                why: "this member lost leadership during the change".to_owned(),
+            },
             RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => match error {
                 ChangeMembershipError::InProgress(_) => MemberError::Busy,
                 ChangeMembershipError::EmptyMembership(_) => MemberError::LastVoter(self.inner.me),
@@ -176,7 +176,10 @@ impl Store {
     /// [`MemberError`].
     pub async fn promote(&self, id: MemberId) -> Result<(), MemberError> {
         self.must_lead()?;
-        if self.must_be_member(id)?.voter {
+        // An interrupted change leaves a joint membership, which still needs a majority of the old voters. Finish it.
+        let is_joint =
+            self.inner.raft.metrics().borrow().membership_config.membership().get_joint_config().len() > 1;
+        if self.must_be_member(id)?.voter && !is_joint {
             return Ok(());
         }
         let _alone = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
@@ -242,7 +245,7 @@ impl Store {
         let answer_limit = Duration::from_millis(self.inner.timing.election_min.0);
         let asked = self.inner.network.campaign(to.0, &target.to_address(), vote, answer_limit).await;
         if let Err(error) = asked {
-            tracing::warn!(%to, error = &error as &dyn std::error::Error, "ask a member to lead");
+            tracing::warn!(%to, error = &error as &dyn std::error::Error, "cannot transfer leadership");
             return Err(not_elected);
         }
         let elected = |metrics: &RaftMetrics<u64, Address>| metrics.current_leader == Some(to.0);

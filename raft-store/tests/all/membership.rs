@@ -42,3 +42,25 @@ async fn a_dead_voter_is_replaced_and_a_needed_one_is_not_removed() {
     cluster.leader().await.store.remove(dead).await.unwrap();
     cluster.propose("three again").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeating_an_interrupted_promotion_lets_three_voters_survive_a_failure() {
+    let mut cluster = Cluster::new(2).await;
+    cluster.spawn(3).await;
+    let leader = &cluster.leader().await.store;
+    leader.add_learner(cluster.node(3).member()).await.unwrap();
+    let last = cluster.propose("caught up").await;
+    until("m3 has the log", || leader.progress().replicated.get(&MemberId(3)) == Some(&last)).await;
+    // Dropped between its two log entries, as after a timeout.
+    let mut promotion = Box::pin(leader.promote(MemberId(3)));
+    std::future::poll_fn(move |context| match leader.members().iter().all(|it| it.voter) {
+        true => std::task::Poll::Ready(()),
+        false => promotion.as_mut().poll(context).map(|end| panic!("not interrupted: {end:?}")),
+    })
+    .await;
+    cluster.propose("the joint membership is committed").await;
+
+    cluster.leader().await.store.promote(MemberId(3)).await.unwrap();
+    cluster.node(2).stop().await;
+    cluster.propose("m1 and m3 are a quorum").await;
+}

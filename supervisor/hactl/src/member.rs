@@ -5,6 +5,7 @@
 use crate::render;
 use crate::run::{Done, Failure, Session};
 use crate::wait::{Told, is_refused_as};
+use policies::MemberId;
 use reqwest::Method;
 use std::time::{Duration, Instant};
 use supervisor::api::answers::{Committed, Members};
@@ -25,6 +26,7 @@ impl Session {
         let left = || limit.saturating_sub(began.elapsed());
         let add = async || self.add_learner(new, learner).await;
         let mut committed = retry(Code::MemberUnreachable, limit, add).await?;
+        let mut may_vote = false;
         let voting = async {
             // Also without --wait: a leader of the first release would promote a learner that it has never reached.
             let catch_up = wait.map(|_| left()).or((!learner).then_some(limit));
@@ -32,7 +34,9 @@ impl Session {
             if !learner {
                 let path = format!("/v1/members/{}/promote", new.id.0);
                 let promote = async || self.client.order(Method::POST, &path, &()).await;
-                let promoted = retry(Code::NotYet, left(), promote).await?;
+                let promoted = retry(Code::NotYet, left(), promote).await;
+                may_vote = promoted.as_ref().err().is_none_or(may_have_promoted);
+                let promoted = promoted?;
                 committed.index = promoted.index;
                 committed.events.extend(promoted.events);
             }
@@ -40,16 +44,17 @@ impl Session {
         }
         .await;
         self.print(&committed, render::committed)?;
-        if voting.is_err() {
-            let next =
-                format!("repeat this command to finish, or withdraw with `hactl member remove {}`", new.id.0);
-            Told::default().tell(vec![next])?;
+        let done = match voting {
+            Ok(()) => self.wait_for_member(wait.filter(|_| !learner).map(|_| left()), new.id, false).await,
+            Err(failure) => Err(failure),
+        };
+        if done.is_err() {
+            Told::default().tell(vec![next_step(new.id, may_vote)])?;
         }
-        voting?;
-        self.wait_for_member(wait.filter(|_| !learner).map(|_| left()), new.id, false).await
+        done
     }
 
-    /// One that stays a learner may be added before it runs. For an id that is taken, the leader has the answer.
+    /// A permanent learner may be added before it runs. If the id is taken, the leader decides.
     async fn add_learner(&self, new: &NewMember, stays: bool) -> Result<Committed, ClientError> {
         let Members { members, .. } = self.client.get("/v1/members").await?;
         let known = members.iter().find(|it| it.id == new.id);
@@ -81,7 +86,23 @@ impl Session {
     }
 }
 
-/// Repeats an order while it is refused with `code`, and says why on standard error.
+fn may_have_promoted(failure: &Failure) -> bool {
+    let is = |code| matches!(failure, Failure::Cluster(error) if is_refused_as(error, code));
+    is(Code::OutcomeUnknown) || is(Code::NoQuorum)
+}
+
+/// Raft counts a voter as soon as its promotion is logged. If the second voter dies then, it cannot even be removed.
+fn next_step(id: MemberId, may_vote: bool) -> String {
+    match may_vote {
+        true => format!(
+            "{id} may already be a voter, and the quorum may depend on it. Keep its data directory, \
+             make sure that ha-supervisord runs there, then repeat this command"
+        ),
+        false => format!("repeat this command to finish, or withdraw with `hactl member remove {}`", id.0),
+    }
+}
+
+/// Repeats a request while it is refused with `code`, and says why on standard error.
 async fn retry(
     code: Code,
     limit: Duration,
@@ -96,5 +117,18 @@ async fn retry(
             }
             answer => return Ok(answer?),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removal_is_not_advised_after_an_unconfirmed_promotion() {
+        let advice =
+            |problem| next_step(MemberId(2), may_have_promoted(&ClientError::Refused(problem).into()));
+        assert!(advice(Problem::outcome_unknown()).contains("Keep its data directory"));
+        assert!(advice(Problem::new(Code::NotYet, "m2 is behind", "")).contains("member remove 2"));
     }
 }

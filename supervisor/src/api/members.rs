@@ -19,10 +19,10 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewMember {
-    /// Its number, never used before.
+    /// A member ID that was never used before.
     #[schema(value_type = u64)]
     pub id: MemberId,
-    /// `host:port` of the traffic between members.
+    /// `host:port` for traffic between members.
     pub member_addr: String,
     /// `host:port` of its API.
     pub api_addr: String,
@@ -36,11 +36,11 @@ pub(super) struct Verify {
     verify: bool,
 }
 
-/// Where the leadership is to go.
+/// The target of a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Transfer {
-    /// The voter that is to lead.
+    /// The voter that becomes leader.
     #[schema(value_type = u64)]
     pub to: MemberId,
 }
@@ -71,7 +71,7 @@ pub(super) fn lines(state: &ApiState) -> Vec<MemberLine> {
     state.store.members().into_iter().map(line).collect()
 }
 
-/// The members, as the one that is asked sees them.
+/// Lists the members, as seen by the member that answers.
 #[utoipa::path(get, path = "/v1/members", responses((status = 200, body = Members)))]
 pub(super) async fn list(State(state): State<ApiState>) -> Json<Members> {
     Json(Members { answered_by: state.config.me(), members: lines(&state) })
@@ -88,8 +88,8 @@ pub(super) async fn add(
     for (key, addr) in [("member_addr", &new.member_addr), ("api_addr", &new.api_addr)] {
         if host_port(addr).is_none() {
             return Err(Problem::bad_request(
-                format!("key {key}: {addr:?} is not host:port"),
-                "nothing was changed",
+                format!("invalid {key} {addr:?}; nothing was changed"),
+                "write it as HOST:PORT",
             ));
         }
     }
@@ -114,7 +114,7 @@ pub(super) async fn promote(
     note(&state, &caller, format!("{id} is now a voter")).await
 }
 
-/// Removes a member; its number is never used again.
+/// Removes a member; its ID must not be reused.
 #[utoipa::path(delete, path = "/v1/members/{id}", params(("id" = u64, Path)), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn remove(
     State(state): State<ApiState>,
@@ -134,7 +134,7 @@ pub(super) async fn remove(
     note(&state, &caller, format!("removed {id}")).await
 }
 
-/// Gives the leadership to another voter.
+/// Transfers leadership to another voter.
 #[utoipa::path(post, path = "/v1/leader", request_body = Transfer, responses((status = 204), (status = 409, body = Problem)))]
 pub(super) async fn transfer(
     State(state): State<ApiState>,
@@ -142,7 +142,7 @@ pub(super) async fn transfer(
     Body(Transfer { to }): Body<Transfer>,
 ) -> Result<axum::http::StatusCode, Problem> {
     let to = known(&state, &to.0.to_string())?;
-    tracing::info!(by = caller.name, %to, "leadership transfer ordered");
+    tracing::info!(by = caller.name, %to, "leadership transfer requested");
     state.store.transfer(to).await.map_err(|error| Problem::of_member(&error))?;
     Ok(axum::http::StatusCode::NO_CONTENT)
 }
@@ -153,7 +153,7 @@ fn known(state: &ApiState, text: &str) -> Result<MemberId, Problem> {
     found.then_some(id).ok_or_else(|| Problem::not_there(&format!("member {id}"), "member list"))
 }
 
-/// Changes of the members are entries of the log's own; the note puts who ordered them into the history.
+/// Raft's membership entries name no user, so a note records who requested the change.
 async fn note(state: &ApiState, caller: &Caller, text: String) -> Result<Json<Committed>, Problem> {
     propose(state, caller, Command::Note { text }).await
 }
