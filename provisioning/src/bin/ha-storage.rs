@@ -80,7 +80,13 @@ async fn check(config: &Config) -> Result<()> {
 }
 
 async fn run(config: Config) -> Result<()> {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false).init();
+    let lines = tracing_subscriber::fmt().with_writer(std::io::stderr).with_ansi(false);
+    // The journal adds its own time. `JOURNAL_STREAM` is inherited, so it must name our standard error (systemd.exec(5)).
+    let stream = nix::sys::stat::fstat(std::io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
+    match stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream)) {
+        true => lines.without_time().init(),
+        false => lines.init(),
+    }
     let (mut end, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let stop = async move {
         tokio::select! {

@@ -584,6 +584,20 @@ async fn the_daemon_ends_politely_and_says_beforehand_what_is_wrong() {
 }
 
 #[test]
+fn lines_for_the_journal_have_no_time_stamp() {
+    use std::os::unix::fs::MetadataExt;
+    let mut host = Host::start();
+    host.daemon = None;
+    wait_for("the old listener to close", || std::net::TcpStream::connect(host.api).is_err());
+    let journal = host.log("journal");
+    let stream = journal.metadata().map(|it| format!("{}:{}", it.dev(), it.ino())).unwrap();
+    let _daemon = Process(host.ha_storage().env("JOURNAL_STREAM", stream).stderr(journal).spawn().unwrap());
+    let logged = || fs::read_to_string(host.path("journal")).unwrap();
+    wait_for("a log line", || logged().contains("INFO"));
+    assert!(logged().lines().any(|line| line.starts_with(" INFO")), "{}", logged());
+}
+
+#[test]
 fn the_example_of_the_help_text_is_a_configuration() {
     let help = Command::new(env!("CARGO_BIN_EXE_ha-storage")).arg("--help").output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();
