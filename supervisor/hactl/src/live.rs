@@ -73,7 +73,7 @@ impl Session {
 
 /// Draws what is to be shown until somebody wants to leave.
 async fn draw(terminal: &mut Whole, mut shown: watch::Receiver<Option<Live>>, printer: &Printer) -> Done {
-    let signals = |kind| signal(kind).map_err(|error| Failure::local("catch signals", &error));
+    let signals = |kind| signal(kind).map_err(|error| Failure::local("install signal handlers", &error));
     let (mut terminate, mut hangup) = (signals(SignalKind::terminate())?, signals(SignalKind::hangup())?);
     let mut interrupt = signals(SignalKind::interrupt())?;
     let mut keys = EventStream::new();
@@ -115,7 +115,7 @@ impl Whole {
         // Made first, so that a half-taken terminal is given back as well.
         let mut whole = Whole { terminal: None };
         let taken = ratatui::try_init();
-        whole.terminal = Some(taken.map_err(|error| Failure::local("take the terminal", &error))?);
+        whole.terminal = Some(taken.map_err(|error| Failure::local("set up the terminal", &error))?);
         Ok(whole)
     }
 
@@ -123,7 +123,7 @@ impl Whole {
         let Some(terminal) = &mut self.terminal else { return Ok(()) };
         let screen = printer.screen();
         let drawn = terminal.draw(|frame| render::live(shown, &screen, frame.area(), frame.buffer_mut()));
-        drawn.map(drop).map_err(|error| Failure::local("draw", &error))
+        drawn.map(drop).map_err(|error| Failure::local("draw the screen", &error))
     }
 }
 

@@ -10,6 +10,7 @@ use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
 use supervisor::api::answers::{FailoverLine, NodeLine, Status};
 use supervisor::api::facts::state_word;
+use supervisor::api::overview::Placement;
 use supervisor::time;
 
 /// Lines for trouble and for failovers, each, on a screen of 24; on higher ones they get a quarter.
@@ -49,12 +50,41 @@ fn body(live: &Live, screen: &Screen, height: usize, width: usize) -> Vec<Line<'
     lines.extend(nodes(live, screen, width));
     lines.extend(under_way(&live.status, screen, section_max));
     lines.extend(attention(&live.status, screen, section_max));
+    lines.extend(instances(&live.status, screen, height.saturating_sub(lines.len()) / 2));
     // The history gets what is left, and at least its newest line.
     let left = height.saturating_sub(lines.len() + 1).max(1);
     lines.push(heading("Events", screen));
     let newest = live.events.iter().skip(live.events.len().saturating_sub(left));
-    let event = |event: &Event| Line::from(format!("  {}  {}", seconds(event.at, screen), event.text));
-    lines.extend(newest.map(event));
+    let narrow = Screen { width: Some(width), ..screen.clone() };
+    let mut history = vec![];
+    for event in newest.rev() {
+        let text = narrow.fit(&format!("  {}  {}", seconds(event.at, screen), event.text));
+        if !history.is_empty() && history.len() + text.lines().count() > left {
+            break;
+        }
+        history.extend(text.lines().rev().map(|line| Line::from(line.to_owned())));
+    }
+    lines.extend(history.into_iter().rev());
+    lines
+}
+
+/// Where instances run, unprotected ones first, in at most `room` lines.
+fn instances(status: &Status, screen: &Screen, room: usize) -> Vec<Line<'static>> {
+    // The heading and the count of the rest take a line each.
+    let (Some(overview), Some(max)) = (&status.overview, room.checked_sub(2)) else { return vec![] };
+    let row = |it: &Placement| {
+        let about = format!("instance/{}", it.instance);
+        let protection = match overview.unprotected.iter().find(|gap| gap.about == about) {
+            Some(gap) => format!("not protected: {}", gap.what),
+            None => it.spare.iter().map(|spare| format!("spare: {spare}")).collect(),
+        };
+        vec![it.instance.to_string(), format!("on {}", it.node), protection]
+    };
+    let table = table(&[""; 3], overview.placements.iter().take(max).map(row).collect(), "");
+    let mut lines = vec![heading(&format!("Instances {}", status.instances), screen)];
+    lines.extend(table.lines().skip(1).map(|row| Line::from(format!("  {row}"))));
+    let all = usize::try_from(status.instances).unwrap_or(usize::MAX);
+    lines.extend(more(all, overview.placements.len().min(max), "hactl instance list"));
     lines
 }
 
