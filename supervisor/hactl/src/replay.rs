@@ -25,7 +25,7 @@ const SINCE_MAX: Duration = Duration::from_secs(3650 * 86_400);
 pub(crate) struct Wanted {
     pub(crate) file: PathBuf,
     /// Which policy it would replace.
-    pub(crate) name: PolicyId,
+    pub(crate) name: Option<PolicyId>,
     /// How long ago to begin.
     pub(crate) since: Duration,
     /// How long a failover takes, if the operator says.
@@ -42,6 +42,15 @@ impl Session {
         let candidate = crate::policy::read(&source, &text)?;
         let members: Members = self.client.get("/v1/members").await?;
         let in_force: Vec<PolicyDetail> = self.client.get("/v1/policies").await?;
+        let name = match wanted.name.or_else(|| origin(&text, &in_force)) {
+            Some(name) => name,
+            None => policies::DEFAULT_POLICY.parse().map_err(|error| Failure::Usage(format!("{error}")))?,
+        };
+        if in_force.iter().any(|it| it.name == name && it.instances == 0) {
+            progress(&format!(
+                "warning: no instance uses policy {name}; choose the one to replace with --name"
+            ))?;
+        }
         let ago = u64::try_from(wanted.since.min(SINCE_MAX).as_millis()).unwrap_or(0);
         let since = Wall(supervisor::clock::wall().0.saturating_sub(ago));
         let (failover_takes, failovers_measured) = self.failover_takes(wanted.failover_takes).await?;
@@ -49,7 +58,7 @@ impl Session {
         let voters = members.members.iter().filter(|member| member.voter).count();
         let trial = Trial {
             in_force: in_force.into_iter().map(|detail| (detail.name, detail.policy)).collect(),
-            name: wanted.name,
+            name,
             candidate,
             voters: u32::try_from(voters).unwrap_or(u32::MAX),
             since,
@@ -110,6 +119,12 @@ impl Session {
             tape.extend_from_slice(&chunk);
         }
     }
+}
+
+/// The policy that `policy get` or `policy effective` named in the file's header, if this cluster has it.
+fn origin(text: &str, in_force: &[PolicyDetail]) -> Option<PolicyId> {
+    let (name, _) = text.lines().find_map(|line| line.strip_prefix("# policy ")?.split_once(", version "))?;
+    in_force.iter().map(|it| &it.name).find(|it| it.as_str() == name).cloned()
 }
 
 /// Plays the tapes. A record that cannot be read ends its tape, and that is said.

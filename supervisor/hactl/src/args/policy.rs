@@ -116,9 +116,9 @@ pub(crate) enum PolicyVerb {
     Replay {
         /// Candidate policy file; `-` is standard input.
         file: PathBuf,
-        /// The policy that it would replace.
-        #[arg(long, default_value = policies::DEFAULT_POLICY)]
-        name: policies::PolicyId,
+        /// The policy that it would replace (default: the one that `policy get` named in the file, else cautious).
+        #[arg(long)]
+        name: Option<policies::PolicyId>,
         /// How far back to start, e.g. 12h, 30d.
         #[arg(long, value_parser = length, default_value = "30d")]
         since: Duration,

@@ -123,5 +123,11 @@ async fn what_a_member_observed_is_replayed() {
     let (code, said, _) = replay(&hasty);
     assert!(code == 1 && said.contains("added") && said.contains("n1"), "{said}");
     assert_eq!(replay(&quick).0, 0);
+
+    std::fs::write(&file, run(&daemon, &["policy", "get", "quick"]).1).unwrap();
+    let replay = |option| run(&daemon, &["policy", "replay", file.to_str().unwrap(), option]);
+    let (_, said, told) = replay("--since=1d");
+    assert!(said.contains("policy quick,") && told.contains("no instance uses policy quick"), "{said}{told}");
+    assert!(replay("--name=cautious").1.contains("policy cautious,"));
     daemon.end().await;
 }
