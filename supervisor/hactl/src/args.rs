@@ -280,7 +280,7 @@ pub(crate) enum Verb {
 pub(crate) enum NodeVerb {
     /// List nodes.
     #[command(
-        after_help = "Example:\n  hactl node list --watch\n  hactl node list -o json | jq '.[] | select(.state == \"spare\")'"
+        after_help = "Example:\n  hactl node list --watch\n  hactl node list -o json | jq '.[] | select(.state_name == \"spare\")'"
     )]
     List(Watch),
     /// Show a node's details, without secrets.

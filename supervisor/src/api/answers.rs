@@ -250,6 +250,9 @@ pub struct NodeLine {
     /// Its labels.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
+    /// The state as one word, such as `active` or `spare`. Older members omit it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub state_name: String,
 }
 
 /// Response to `node power status`.
@@ -297,6 +300,9 @@ pub struct NodeDetail {
     /// The responding member's time, in milliseconds since 1970.
     #[schema(value_type = u64)]
     pub now: Wall,
+    /// The state as one word, such as `active` or `spare`. Older members omit it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub state_name: String,
 }
 
 /// An instance in a list.

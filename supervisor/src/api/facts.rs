@@ -40,6 +40,7 @@ impl Facts<'_> {
         let line = |(name, record): (&NodeId, &NodeRecord)| NodeLine {
             name: name.clone(),
             state: record.state.clone(),
+            state_name: state_word(&record.state).to_owned(),
             verdict: record.verdict.clone(),
             power: self.power_of(name),
             instance: carries.get(name).map(|instance| (*instance).clone()),
@@ -68,6 +69,7 @@ impl Facts<'_> {
         seal::hide_node(Arc::make_mut(&mut record.node));
         let node = Arc::clone(&record.node);
         Some(NodeDetail {
+            state_name: state_word(&record.state).to_owned(),
             record,
             view: self.view.nodes.get(name).cloned().unwrap_or_default(),
             instance: self.state.instance_on(name).map(|record| record.instance.name.clone()),
