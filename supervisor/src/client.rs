@@ -1,8 +1,11 @@
-//! The client of the API: finds the member that can answer and says honestly what became of a request.
+//! The API client: finds a member that can answer, and reports whether a request may have taken effect.
 //!
-//! Why it exists: there are several members, one of them leads, and any of them may be gone. What it never does: send
-//! a change a second time once the first may have arrived, follow a redirect away from TLS, trust a certificate
-//! that is not of the cluster's CA, or say who it is in two ways at once.
+//! It never resends a change that may have arrived, follows a redirect away from TLS, trusts a certificate from another CA,
+//! or sends two kinds of token at once.
+
+mod survey;
+
+pub use survey::SURVEY_AFTER;
 
 use crate::api::{Code, Problem, TENANT_PROVIDER, TENANT_TOKEN};
 use crate::document::{self, DocumentError};
@@ -12,6 +15,7 @@ use crate::tls::{self, Credentials, TlsError};
 use openstack::{CallError, Cloud, Settings};
 use reqwest::header::HeaderValue;
 use reqwest::{Method, RequestBuilder, Response, Url};
+use rustls::AlertDescription as Alert;
 use rustls::CertificateError::{BadSignature, UnknownIssuer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -33,30 +37,31 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 pub enum ClientError {
     #[error("{0}")]
     Context(String),
-    #[error("read the context")]
+    #[error("cannot read the context")]
     File(#[source] FileError),
-    #[error("read the context")]
+    #[error("cannot read the context")]
     Document(#[source] DocumentError),
-    #[error("use the certificates of the context")]
+    #[error("cannot use the context's certificates")]
     Tls(#[source] TlsError),
     /// Its Keystone gave no token; nothing was asked of a member.
-    #[error("enter the cloud")]
+    #[error("cannot log in to OpenStack")]
     Keystone(#[source] CallError),
     /// No member could be asked; nothing was changed.
     #[error("no member can be reached: {}", .0.join("; "))]
     Unreachable(Vec<String>),
     #[error("{}", .0.error)]
     Refused(Problem),
-    #[error("{endpoint} gave an answer that is not understood: {why}")]
+    #[error("invalid response from {endpoint}: {why}")]
     BadAnswer { endpoint: String, why: String },
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Client {
     http: reqwest::Client,
     endpoints: Vec<Url>,
     identity: Identity,
     patience: Duration,
+    fails_fast: bool,
 }
 
 /// How a tenant gets a token that says who it is.
@@ -125,7 +130,7 @@ impl Shown {
     }
 }
 
-/// A header that no log shows. What cannot be one is no token, and is sent as nothing.
+/// A header that is never logged. Invalid text is sent as an empty value.
 fn hidden(text: &str) -> HeaderValue {
     let mut value = HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""));
     value.set_sensitive(true);
@@ -154,6 +159,8 @@ enum Attempt {
     Answer(Response),
     /// It certainly did not arrive.
     NotSent(String),
+    /// It did not arrive, because one side rejected the other's certificate.
+    Untrusted(String),
     /// It may have arrived.
     NoAnswer(String),
 }
@@ -176,7 +183,7 @@ impl Client {
             }
             (None, None) => tls::token_client(&ca),
             (Some(_), None) | (None, Some(_)) => {
-                let why = format!("{}: `cert` and `key` belong together", file.display());
+                let why = format!("{}: set both `cert` and `key`, or neither", file.display());
                 return Err(ClientError::Context(why));
             }
         };
@@ -217,7 +224,9 @@ impl Client {
         patience: Duration,
     ) -> Result<Client, ClientError> {
         if endpoints.is_empty() {
-            return Err(ClientError::Context("the context names no endpoints".to_owned()));
+            return Err(ClientError::Context(
+                "the context has no `endpoints`; add the members' API addresses".to_owned(),
+            ));
         }
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(tls)
@@ -225,8 +234,10 @@ impl Client {
             .no_proxy()
             .connect_timeout(CONNECT_TIME_MAX.min(patience))
             .build()
-            .map_err(|error| ClientError::Context(format!("set up HTTPS: {}", policies::causes(&error))))?;
-        Ok(Client { http, endpoints, identity, patience })
+            .map_err(|error| {
+                ClientError::Context(format!("cannot set up HTTPS: {}", policies::causes(&error)))
+            })?;
+        Ok(Client { http, endpoints, identity, patience, fails_fast: false })
     }
 
     /// Asks. Any member that can answer will do, so it is asked again until there is an answer.
@@ -249,10 +260,10 @@ impl Client {
     /// [`ClientError::Context`] if that is no address.
     pub fn at(&self, api: &str, patience: Duration) -> Result<Client, ClientError> {
         let endpoints = vec![endpoint_url(Path::new("member list"), &format!("https://{api}"))?];
-        Ok(Client { http: self.http.clone(), endpoints, identity: self.identity.clone(), patience })
+        Ok(Client { endpoints, patience, ..self.clone() })
     }
 
-    /// What must not be seen by others. A token that Keystone gives anew is not among it.
+    /// The secrets to redact, except tokens fetched from Keystone.
     pub fn secrets(&self) -> Vec<Zeroizing<String>> {
         match &self.identity {
             Identity::Token(token) | Identity::Tenant { by: TokenSource::Given(token), .. } => {
@@ -293,7 +304,7 @@ impl Client {
         body: &impl Serialize,
     ) -> Result<Response, ClientError> {
         let body = serde_json::to_vec(body)
-            .map_err(|error| ClientError::Context(format!("write the request: {error}")))?;
+            .map_err(|error| ClientError::Context(format!("cannot encode the request: {error}")))?;
         self.send(method, path, Some(body)).await
     }
 
@@ -303,7 +314,7 @@ impl Client {
 
     /// Opens a stream at this member (`host:port` of its API) and no other; it is asked once.
     pub async fn stream_from(&self, api: &str, path: &str) -> Result<Response, ClientError> {
-        let endpoint = endpoint_url(Path::new("the list of members"), &format!("https://{api}"))?;
+        let endpoint = endpoint_url(Path::new("member list"), &format!("https://{api}"))?;
         self.ask_once(&endpoint, path).await
     }
 
@@ -311,7 +322,7 @@ impl Client {
     pub fn each(&self, patience: Duration) -> Vec<Client> {
         let one = |endpoint: &Url| {
             let endpoints = vec![endpoint.clone()];
-            Client { http: self.http.clone(), endpoints, identity: self.identity.clone(), patience }
+            Client { endpoints, patience, ..self.clone() }
         };
         self.endpoints.iter().map(one).collect()
     }
@@ -327,7 +338,7 @@ impl Client {
         match self.attempt(endpoint, &shown, &Method::GET, path, None, self.patience).await {
             Attempt::Answer(response) if response.status().is_success() => Ok(response),
             Attempt::Answer(response) => Err(ClientError::Refused(read_problem(response).await?)),
-            Attempt::NotSent(why) | Attempt::NoAnswer(why) => {
+            Attempt::NotSent(why) | Attempt::Untrusted(why) | Attempt::NoAnswer(why) => {
                 Err(ClientError::Unreachable(vec![format!("{}: {why}", place(endpoint))]))
             }
         }
@@ -336,8 +347,9 @@ impl Client {
     async fn send(&self, method: Method, path: &str, body: Option<Vec<u8>>) -> Result<Response, ClientError> {
         let began = Instant::now();
         let shown = self.identity.shown(self.patience).await?;
+        let mut surveyed = began;
         loop {
-            let mut failures = vec![];
+            let (mut failures, mut untrusted) = (vec![], vec![]);
             let mut refused = None;
             for endpoint in &self.endpoints {
                 let left =
@@ -362,6 +374,7 @@ impl Client {
                             | Code::OutcomeUnknown => return Err(ClientError::Refused(problem)),
                         }
                     }
+                    Attempt::Untrusted(why) => untrusted.push(format!("{}: {why}", place(endpoint))),
                     Attempt::NotSent(why) => failures.push(format!("{}: {why}", place(endpoint))),
                     Attempt::NoAnswer(why) if method == Method::GET => {
                         failures.push(format!("{}: {why}", place(endpoint)));
@@ -369,11 +382,24 @@ impl Client {
                     Attempt::NoAnswer(_) => return Err(ClientError::Refused(Problem::outcome_unknown())),
                 }
             }
+            // A minority may be outdated endpoints, whose addresses another cluster has taken over.
+            let is_foreign = refused.is_none() && untrusted.len() > failures.len();
+            if let Some(why) = untrusted.first().filter(|_| is_foreign) {
+                let error = format!("cannot authenticate with {why}");
+                let hint = "check the endpoints and certificates in `hactl context show`, or choose another --context";
+                return Err(ClientError::Refused(Problem::new(Code::NotAuthenticated, error, hint)));
+            }
             if began.elapsed() + AGAIN_AFTER >= self.patience {
                 return Err(match refused {
                     Some(problem) => ClientError::Refused(problem),
-                    None => ClientError::Unreachable(failures),
+                    None => ClientError::Unreachable([untrusted, failures].concat()),
                 });
+            }
+            let no_quorum = refused.is_some_and(|problem| problem.code == Code::NoQuorum);
+            // Between attempts, so that no change is in flight when we give up.
+            if self.fails_fast && no_quorum && surveyed.elapsed() >= SURVEY_AFTER {
+                self.check_quorum().await?;
+                surveyed = Instant::now();
             }
             tokio::time::sleep(AGAIN_AFTER).await;
         }
@@ -390,9 +416,9 @@ impl Client {
         left: Duration,
     ) -> Attempt {
         let Ok(mut url) = endpoint.join(path) else {
-            return Attempt::NotSent(format!("{path:?} is not a path"));
+            return Attempt::NotSent(format!("invalid request path {path:?}"));
         };
-        for _ in 0..REDIRECTS_MAX {
+        for redirects in 0..REDIRECTS_MAX {
             let mut request = shown.on(self.http.request(method.clone(), url.clone()));
             if let Some(body) = body {
                 request = request.header("content-type", "application/json").body(body.to_vec());
@@ -401,7 +427,10 @@ impl Client {
             let response = match tokio::time::timeout(left, request.send()).await {
                 Ok(Ok(response)) => response,
                 Ok(Err(error)) if error.is_connect() || certainly_unread(&error) => {
-                    return Attempt::NotSent(root(&error));
+                    return match distrust(innermost(&error)) {
+                        Some(why) if redirects == 0 => Attempt::Untrusted(why.to_owned()),
+                        Some(_) | None => Attempt::NotSent(root(&error)),
+                    };
                 }
                 Ok(Err(error)) => return Attempt::NoAnswer(root(&error)),
                 Err(_) => return Attempt::NoAnswer(format!("no answer within {left:?}")),
@@ -412,10 +441,12 @@ impl Client {
             let location = response.headers().get("location").and_then(|value| value.to_str().ok());
             match location.and_then(|location| url.join(location).ok()) {
                 Some(next) if next.scheme() == "https" => url = next,
-                Some(_) | None => return Attempt::NotSent("it sends us nowhere".to_owned()),
+                Some(_) | None => {
+                    return Attempt::NotSent("redirect without a valid HTTPS address".to_owned());
+                }
             }
         }
-        Attempt::NotSent("the members send us to each other: the leader is changing".to_owned())
+        Attempt::NotSent("too many redirects; the leader is changing, so try again".to_owned())
     }
 }
 
@@ -431,7 +462,10 @@ fn endpoints_of(file: &Path, context: &Context) -> Result<Vec<Url>, ClientError>
 fn endpoint_url(file: &Path, endpoint: &str) -> Result<Url, ClientError> {
     let url = Url::parse(endpoint).ok().filter(|url| url.scheme() == "https" && url.has_host());
     url.ok_or_else(|| {
-        ClientError::Context(format!("{}: endpoint {endpoint:?} is not https://host:port", file.display()))
+        ClientError::Context(format!(
+            "{}: invalid endpoint {endpoint:?}; use https://HOST:PORT",
+            file.display()
+        ))
     })
 }
 
@@ -439,8 +473,13 @@ fn place(endpoint: &Url) -> String {
     format!("{}:{}", endpoint.host_str().unwrap_or("?"), endpoint.port_or_known_default().unwrap_or(443))
 }
 
-/// The innermost reason: the outer ones only repeat the address.
 fn root(error: &reqwest::Error) -> String {
+    let reason = innermost(error);
+    distrust(reason).map_or_else(|| reason.to_string(), str::to_owned)
+}
+
+/// The outer errors only repeat the address.
+fn innermost(error: &reqwest::Error) -> &(dyn std::error::Error + 'static) {
     let mut reason: &(dyn std::error::Error + 'static) = error;
     while let Some(source) = reason.source() {
         reason = source;
@@ -449,11 +488,23 @@ fn root(error: &reqwest::Error) -> String {
     while let Some(inner) = reason.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
         reason = inner;
     }
-    match reason.downcast_ref() {
-        Some(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) => {
-            "it belongs to another cluster than this context (the CA differs)".to_owned()
+    reason
+}
+
+/// Explains a certificate error that no retry can cure.
+fn distrust(reason: &(dyn std::error::Error + 'static)) -> Option<&'static str> {
+    match reason.downcast_ref()? {
+        rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature) => {
+            Some("this member belongs to another cluster (its CA differs from the context's)")
         }
-        _ => reason.to_string(),
+        // A foreign CA with the same name fails the signature check, which is `decrypt_error` (RFC 8446 §6.2).
+        rustls::Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
+            Some("your client certificate belongs to another cluster (the CA differs)")
+        }
+        rustls::Error::AlertReceived(Alert::CertificateExpired) => {
+            Some("your client certificate has expired, or the member's clock is wrong")
+        }
+        _ => None,
     }
 }
 
@@ -480,14 +531,15 @@ async fn read_answer<A: DeserializeOwned>(response: Response) -> Result<A, Clien
     let bad = |why: String| ClientError::BadAnswer { endpoint: endpoint.clone(), why };
     let body = read_body(response).await.map_err(bad)?;
     serde_json::from_slice(&body)
-        .map_err(|error| bad(format!("{error}; hactl and the member may be of different versions")))
+        .map_err(|error| bad(format!("{error}; check that hactl and the member run the same version")))
 }
 
 async fn read_problem(response: Response) -> Result<Problem, ClientError> {
     let (endpoint, status) = (place(response.url()), response.status());
     let bad = |why: String| ClientError::BadAnswer { endpoint: endpoint.clone(), why };
     let body = read_body(response).await.map_err(bad)?;
-    serde_json::from_slice(&body).map_err(|_| bad(format!("HTTP {status} without an explanation")))
+    serde_json::from_slice(&body)
+        .map_err(|_| bad(format!("HTTP {status} without an error message; check the context's `endpoints`")))
 }
 
 async fn read_body(mut response: Response) -> Result<Vec<u8>, String> {

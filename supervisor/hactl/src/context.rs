@@ -1,7 +1,6 @@
-//! The context file of `hactl`: where one cluster is and who asks there, or the same for several, each with a name.
+//! The context file of `hactl`: the addresses and credentials of one cluster, or of several named ones.
 //!
-//! Why it exists: whoever runs several clusters must be able to say which one is meant, and to see which one it is
-//! before anything is ordered. What it never does: read a key or a token, or change anything but the choice.
+//! This module never reads a key or a token, and changes nothing in the file but `current`.
 
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
@@ -93,7 +92,7 @@ impl ContextFile {
             (Contexts::One(context), None) => return Ok(context),
             (Contexts::One(_), Some(name)) => {
                 let why = format!(
-                    "{file} describes one cluster, without a name; leave {name:?} out, or make it a file with \
+                    "cannot select context {name:?}: {file} has no named contexts; omit the name, or add \
                      [context.NAME] tables"
                 );
                 return Err(ClientError::Context(why));
@@ -107,7 +106,7 @@ impl ContextFile {
             (None, 0) => Err(self.none()),
             (None, _) => {
                 let names = names(named);
-                let why = format!("{file} has no `current`; say which: --cluster NAME, one of {names}");
+                let why = format!("{file} has no current context; choose one with --cluster: {names}");
                 Err(ClientError::Context(why))
             }
         }
@@ -121,14 +120,14 @@ impl ContextFile {
         named.get(name).ok_or_else(|| {
             let meant = match document::nearest(name, named.keys().map(String::as_str)) {
                 Some(near) => format!("did you mean `{near}`?"),
-                None => format!("there are: {}", names(named)),
+                None => format!("available: {}", names(named)),
             };
             ClientError::Context(format!("{}: there is no context {name:?}; {meant}", self.path.display()))
         })
     }
 
     fn none(&self) -> ClientError {
-        ClientError::Context(format!("{} names no context", self.path.display()))
+        ClientError::Context(format!("{} has no contexts; add a [context.NAME] table", self.path.display()))
     }
 
     pub(crate) fn list(&self) -> Vec<ContextDetail> {
@@ -199,7 +198,10 @@ impl ContextFile {
         let changed = ContextFile::read(&self.path, text)?;
         match changed.pick(None)? == self.pick(Some(name))? {
             true => Ok(changed.text),
-            false => Err(ClientError::Context(format!("{}: set `current` by hand", self.path.display()))),
+            false => Err(ClientError::Context(format!(
+                "cannot update {}; set `current` in an editor",
+                self.path.display()
+            ))),
         }
     }
 }
@@ -256,12 +258,12 @@ mod tests {
             said(TWO, Some("prd")),
             format!("{file}: there is no context \"prd\"; did you mean `prod`?")
         );
-        assert_eq!(said(TWO, Some("x")), format!("{file}: there is no context \"x\"; there are: lab, prod"));
+        assert_eq!(said(TWO, Some("x")), format!("{file}: there is no context \"x\"; available: lab, prod"));
         let lost = TWO.replace("'prod'", "'prodd'");
         assert!(said(&lost, None).ends_with("did you mean `prod`?"));
         let silent = TWO.replace("current = 'prod' # careful\n", "");
-        assert!(said(&silent, None).ends_with("say which: --cluster NAME, one of lab, prod"));
-        assert!(said("current = \"a\"\n", None).ends_with("there is no context \"a\"; there are: "));
+        assert!(said(&silent, None).ends_with("choose one with --cluster: lab, prod"));
+        assert!(said("current = \"a\"\n", None).ends_with("there is no context \"a\"; available: "));
         let typo = TWO.replace("token_file", "token_fiel");
         assert!(said(&typo, None).ends_with("did you mean `token_file`?"), "{}", said(&typo, None));
     }
@@ -270,7 +272,7 @@ mod tests {
     fn a_file_of_one_cluster_is_what_it_always_was() {
         let one = "endpoints = [\"https://10.0.0.1:7201\"]\nca = \"ca.crt\"\n";
         assert_eq!(picked(one, None).unwrap(), "https://10.0.0.1:7201");
-        assert!(picked(one, Some("prod")).unwrap_err().contains("describes one cluster, without a name"));
+        assert!(picked(one, Some("prod")).unwrap_err().contains("has no named contexts"));
         let only = format!("[context.only]\n{one}");
         assert_eq!(picked(&only, None).unwrap(), "https://10.0.0.1:7201", "there is no other");
         assert!(read(&only).unwrap().list()[0].current);

@@ -10,6 +10,7 @@ use crate::context::{ContextDetail, ContextFile};
 use crate::feed::Feed;
 use crate::output::{Printer, Reader};
 use crate::render::{self, Screen};
+use crate::stale::USUAL_TIMEOUT;
 use ::openstack::CallError;
 use policies::{Coverage, LogIndex, Loss, MemberId, NodeState};
 use reqwest::Method;
@@ -146,9 +147,12 @@ impl Session {
             }
         };
         let context = file.show(cluster)?;
+        let printer = Printer::new(cli);
+        // A tenant may not read the status, which shows whether the quorum is lost.
+        let is_hurried = printer.is_for_people() && cli.timeout <= USUAL_TIMEOUT && os_cloud.is_none();
         Ok(Session {
-            client,
-            printer: Printer::new(cli),
+            client: client.fail_fast(is_hurried),
+            printer,
             is_tenant: os_cloud.is_some(),
             context,
             timeout: cli.timeout,

@@ -7,24 +7,17 @@ use crate::render::{self, Screen};
 use crate::run::{Done, Failure, Session};
 use crate::still::Still;
 use crate::wait::{is_refused_as, may_pass};
-use futures::future::join_all;
-use policies::REPORT_AGE_MAX;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::cmp::Reverse;
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 use supervisor::api::Code;
 use supervisor::api::answers::Status;
-use supervisor::client::{Client, ClientError};
+use supervisor::client::{Client, ClientError, SURVEY_AFTER};
 
-/// Longer than an election, which takes up to a second.
-const SURVEY_AFTER: Duration = Duration::from_millis(1500);
-/// How long a dead member can hold up the survey of all members.
-const SURVEY_TIME_MAX: Duration = Duration::from_secs(2);
-/// The default of `--timeout`. Whoever gives more wants to wait for a quorum.
-const USUAL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The default of `--timeout`. A longer one means that the user wants to wait for a quorum.
+pub(crate) const USUAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, PartialEq, Serialize)]
 #[serde(transparent)]
@@ -47,10 +40,6 @@ impl<A: Still> Still for Reading<A> {
         let stale = self.stale.map(|status| Status { attention: vec![], ..status.still() });
         Reading { answer: self.answer.still(), stale }
     }
-}
-
-fn is_cut_off(status: &Status) -> bool {
-    status.majority_age().is_none_or(|age| age > REPORT_AGE_MAX)
 }
 
 impl Session {
@@ -86,16 +75,15 @@ impl Session {
     }
 
     async fn read_or_recall<A: DeserializeOwned>(&self, path: &str) -> Result<Reading<A>, ClientError> {
-        let is_hurried = self.printer.is_for_people() && self.timeout() <= USUAL_TIMEOUT;
         let (member, status) = tokio::select! {
             answer = self.client.get(path) => match answer {
                 Err(error) if may_pass(&error) => {
                     let lost = is_refused_as(&error, Code::NoQuorum);
-                    self.freshest().await.filter(|(_, status)| lost || is_cut_off(status)).ok_or(error)?
+                    self.client.freshest().await.filter(|(_, status)| lost || status.is_cut_off()).ok_or(error)?
                 }
                 answer => return Ok(Reading { answer: answer?, stale: None }),
             },
-            found = self.until_all_are_cut_off(), if is_hurried => found,
+            found = self.until_all_are_cut_off(), if self.client.fails_fast() => found,
         };
         match member.get(&format!("{path}?local=true")).await {
             // Only a quorum can say that something does not exist.
@@ -112,22 +100,9 @@ impl Session {
     async fn until_all_are_cut_off(&self) -> (Client, Status) {
         loop {
             tokio::time::sleep(SURVEY_AFTER).await;
-            if let Some(found) = self.freshest().await.filter(|(_, status)| is_cut_off(status)) {
+            if let Some(found) = self.client.freshest().await.filter(|(_, status)| status.is_cut_off()) {
                 return found;
             }
         }
-    }
-
-    /// Of the members that answer, the one that heard a majority last. The caller has its own error if none answers.
-    async fn freshest(&self) -> Option<(Client, Status)> {
-        let ask = async |member: Client| {
-            let status: Status = member.get_once("/v1/status?local=true").await.ok()?;
-            (!status.members.is_empty()).then_some((member, status))
-        };
-        let answers =
-            join_all(self.client.each(SURVEY_TIME_MAX.min(self.timeout())).into_iter().map(ask)).await;
-        answers.into_iter().flatten().max_by_key(|(_, status)| {
-            (status.majority_age().map(Reverse), status.overview.as_ref().and_then(|it| it.last_event_at))
-        })
     }
 }

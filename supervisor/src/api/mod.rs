@@ -176,13 +176,14 @@ async fn lead(State(state): State<ApiState>, mut request: Request, next: Next) -
     if !state.store.is_leader() {
         return redirect(&state, request).await;
     }
-    if !reads {
+    // A change that a cut-off leader logs takes effect whenever the quorum returns. Its lease shows that it is not cut off.
+    if !reads && state.store.lease_end() > Some(clock::mono()) {
         return next.run(request).await;
     }
     match state.store.barrier().await {
         Ok(()) => next.run(request).await,
         Err(BarrierError::NotLeader { .. }) => redirect(&state, request).await,
-        Err(BarrierError::NoQuorum { .. }) => Problem::no_quorum().into_response(),
+        Err(BarrierError::NoQuorum { .. }) => after_body(&state, request, Problem::no_quorum()).await,
         Err(BarrierError::Fatal(why)) => Problem::broken(why).into_response(),
     }
 }
@@ -192,11 +193,16 @@ async fn redirect(state: &ApiState, request: Request) -> Response {
         Some(leader) if leader.id != state.config.me() => leader,
         Some(_) => {
             let error = "the leader is changing; nothing was changed";
-            return Problem::new(Code::NotYet, error, "try again").into_response();
+            return after_body(state, request, Problem::new(Code::NotYet, error, "try again")).await;
         }
-        None => return Problem::no_quorum().into_response(),
+        None => return after_body(state, request, Problem::no_quorum()).await,
     };
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str()).to_owned();
+    let location = format!("https://{}{path}", leader.api);
+    after_body(state, request, (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, location)])).await
+}
+
+async fn after_body(state: &ApiState, request: Request, answer: impl IntoResponse) -> Response {
     // A body that is left unread makes an HTTP/1.1 connection end before the client has read the answer.
     if axum::body::to_bytes(request.into_body(), state.config.api.body_bytes_max).await.is_err() {
         return Problem::new(
@@ -206,8 +212,7 @@ async fn redirect(state: &ApiState, request: Request) -> Response {
         )
         .into_response();
     }
-    let location = format!("https://{}{path}", leader.api);
-    (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, location)]).into_response()
+    answer.into_response()
 }
 
 async fn unknown_route(request: Request) -> Problem {

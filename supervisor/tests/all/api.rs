@@ -66,21 +66,22 @@ async fn certificates_of_another_cluster_open_nothing() {
     let context = |text: String, name: &str| {
         let path = other.home.dir().join(name);
         std::fs::write(&path, text).unwrap();
-        Client::open(&path, Duration::from_secs(1)).unwrap()
+        Client::open(&path, PATIENCE).unwrap()
     };
     let theirs = std::fs::read_to_string(other.home.hactl()).unwrap();
     let here = theirs.replace(&other.config.member.api_addr, &daemon.config.member.api_addr);
     // They do not trust us ...
     let refused = context(here.clone(), "here.toml").get::<Status>("/v1/status").await.unwrap_err();
-    assert!(
-        matches!(&refused, ClientError::Unreachable(why) if why[0].contains("another cluster")),
-        "{refused:?}"
-    );
+    assert_eq!(code(&refused), Some(Code::NotAuthenticated), "{refused:?}");
+    assert!(refused.to_string().contains("this member belongs to another cluster"), "{refused}");
+    let outdated = theirs.replace("[\"", &format!("[\"https://{}\", \"", daemon.config.member.api_addr));
+    context(outdated, "outdated.toml").get::<Status>("/v1/status").await.unwrap();
     // ... and if they did, their certificate would not be trusted here, and the order certainly not be carried out.
     let ca = format!("ca = \"{}\"", daemon.home.ca_cert().display());
     let trusting = context(here.replace("ca = \"ca.pem\"", &ca), "trusting.toml");
     let refused = trusting.order::<Committed>(Method::POST, "/v1/arm", &reason()).await.unwrap_err();
-    assert!(matches!(refused, ClientError::Unreachable(_)), "{refused:?}");
+    assert_eq!(code(&refused), Some(Code::NotAuthenticated), "{refused:?}");
+    assert!(refused.to_string().contains("your client certificate belongs to another"), "{refused}");
     assert!(!daemon.store.read(|state| state.armed.armed));
     daemon.end().await;
     other.end().await;

@@ -35,6 +35,9 @@ async fn a_wrong_address_changes_nothing_and_without_a_quorum_stale_data_is_mark
     assert!(add(&member, &api, "--wait").2.contains("`hactl member remove 2`"));
     assert_eq!(run(&one, &["member", "remove", "2"]).0, 0);
     assert_eq!(apply(&one, "[[node]]\nname = \"n1\"\n[[instance]]\nname = \"web\"\nnode = \"n1\"\n").0, 0);
+    for verb in [&["node", "list", "-ojson"][..], &["node", "show", "n1", "-ojson"]] {
+        assert!(run(&one, verb).1.contains(r#""state_name": "active""#), "{verb:?}");
+    }
     let (code, said, told) = add(&member, &api, "--timeout=20s");
     assert!(code == 0 && said.contains("m2 is now a voter"), "{told}");
 
@@ -48,6 +51,13 @@ async fn a_wrong_address_changes_nothing_and_without_a_quorum_stale_data_is_mark
     assert_eq!(run(&one, &["node", "show", "n9"]).0, 4, "one member cannot know that it does not exist");
     let (code, said, _) = run(&one, &["instance", "list", "-o", "json", "--timeout=2s"]);
     assert_eq!((code, said.as_str()), (4, ""));
+
+    let logged = one.store.progress().last;
+    for change in [["arm", "--reason", "test"], ["member", "remove", "2"]] {
+        let (code, _, told) = run(&one, &change);
+        assert!(code == 4 && told.contains("m1 cannot reach m2"), "{code} {told}");
+    }
+    assert_eq!(one.store.progress().last, logged, "it would take effect when m2 returns");
     one.end().await;
 }
 

@@ -245,7 +245,7 @@ async fn whoever_is_not_known_is_told_what_to_do() {
         let (found, said, told) = run(&daemon, user, &list);
         assert!(found == code && said.is_empty() && told.contains(words), "{user}: {found} {said}{told}");
     };
-    refused("wrong", 6, "enter the cloud");
+    refused("wrong", 6, "cannot log in to OpenStack");
     refused("revoked", 6, "your Keystone token is invalid or has expired");
     refused("tom", 6, "need the role reader, member or admin in project aaaa");
     refused("anna", 2, "did you mean `ann`?");
