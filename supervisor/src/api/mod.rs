@@ -220,6 +220,9 @@ async fn unknown_route(request: Request) -> Problem {
     Problem::new(Code::NotThere, error, "see /openapi.json for the routes")
 }
 
+/// How much of a refused request is read, and for how long. Anybody can send one.
+const REFUSED_BODY_MAX: (usize, Duration) = (64 << 10, Duration::from_secs(1));
+
 /// Who has an account in a cloud shows a token of its Keystone in this header, as to every service there.
 pub const TENANT_TOKEN: &str = "x-auth-token";
 /// Which of several clouds gave it.
@@ -240,7 +243,12 @@ async fn authenticate(
     };
     let caller = match caller.and_then(|caller| may(caller, &request)) {
         Ok(caller) => caller,
-        Err(problem) => return problem.into_response(),
+        Err(problem) => {
+            // An unread body resets the HTTP/2 stream, and curl 7.88 then drops the answer. The answer is the same if reading fails.
+            let (bytes, time) = REFUSED_BODY_MAX;
+            drop(tokio::time::timeout(time, axum::body::to_bytes(request.into_body(), bytes)).await);
+            return problem.into_response();
+        }
     };
     request.extensions_mut().insert(caller);
     next.run(request).await
