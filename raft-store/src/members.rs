@@ -176,17 +176,27 @@ impl Store {
     /// [`MemberError`].
     pub async fn promote(&self, id: MemberId) -> Result<(), MemberError> {
         self.must_lead()?;
-        // An interrupted change leaves a joint membership, which still needs a majority of the old voters. Finish it.
-        let is_joint =
-            self.inner.raft.metrics().borrow().membership_config.membership().get_joint_config().len() > 1;
-        if self.must_be_member(id)?.voter && !is_joint {
-            return Ok(());
+        if self.must_be_member(id)?.voter {
+            return self.finish_change().await;
         }
         let _alone = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
         let mut voters = self.voters();
         voters.insert(id);
         self.roll_call(&voters, Some(id)).await?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id.0])), true).await
+    }
+
+    /// Finishes a change of the voters that a timeout or a new leader interrupted between its two log entries. Until then, every
+    /// commit needs a majority of the old voters too. Does nothing if there is none.
+    ///
+    /// # Errors
+    /// [`MemberError`].
+    pub async fn finish_change(&self) -> Result<(), MemberError> {
+        if self.inner.raft.metrics().borrow().membership_config.membership().get_joint_config().len() < 2 {
+            return Ok(());
+        }
+        let _alone = self.inner.changing_voters.try_lock().map_err(|_held| MemberError::Busy)?;
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await
     }
 
     /// Removes a member. Its id is never used again. A leader that removes itself steps down afterwards; better hand

@@ -299,6 +299,7 @@ impl<O: Outside> Loop<O> {
             self.metrics.detection.show(&self.view.borrow());
             self.listen();
             self.look_at_clouds();
+            self.finish_member_change();
         }
         if self.viewed.elapsed() >= self.view_every.max(pause) {
             self.viewed = Instant::now();
@@ -318,6 +319,16 @@ impl<O: Outside> Loop<O> {
         self.outside.release_sessions(self.engine.state(), leads);
         self.consoles
             .tend(self.engine.state(), leads, |node| self.outside.power(self.engine.state(), node, 0));
+    }
+
+    fn finish_member_change(&mut self) {
+        let Some(store) = self.engine.leads().map(|_| self.store.clone()) else { return };
+        self.work(async move {
+            if let Err(error) = store.finish_change().await {
+                tracing::info!(%error, "a change of the voters is not finished yet");
+            }
+            None
+        });
     }
 
     fn look_at_clouds(&mut self) {
