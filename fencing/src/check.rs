@@ -3,7 +3,7 @@
 //! It has no permit, so it cannot change anything.
 
 use crate::fence::millis;
-use crate::power::{DriverError, PowerDriver};
+use crate::power::{DriverError, PowerDriver, Weight};
 use std::error::Error;
 use std::io;
 use std::time::Duration;
@@ -23,6 +23,8 @@ pub struct Access {
     pub request_time: Option<Duration>,
     /// The override that a power-on sets, and the most requests that this takes.
     pub boot: Option<(BootDevice, u32)>,
+    /// See [`DeviceCheck::boot_unlisted`].
+    pub boot_unlisted: bool,
     pub findings: Vec<FenceFinding>,
 }
 
@@ -48,11 +50,12 @@ pub async fn check(
         }
     };
     let look_time = begun.elapsed();
-    let Access { peer, permission, request_time, boot, findings } = match expected.admits(&look.identity) {
-        Ok(()) => driver.access(deadline).await,
-        Err(stranger) => Err(DriverError::NotPermitted(stranger)),
-    }
-    .unwrap_or_else(|error| Access { findings: vec![finding(error)], ..Access::default() });
+    let Access { peer, permission, request_time, boot, boot_unlisted, findings } =
+        match expected.admits(&look.identity) {
+            Ok(()) => driver.access(deadline).await,
+            Err(stranger) => Err(DriverError::NotPermitted(stranger)),
+        }
+        .unwrap_or_else(|error| Access { findings: vec![finding(error)], ..Access::default() });
     // The faster of the two, so that a single stall is no finding.
     let request_time = request_time.map_or(look_time, |time| time.min(look_time));
     let time_for = |requests: u32| Millis::secs(millis(request_time * requests).0.div_ceil(1000).max(1));
@@ -60,6 +63,7 @@ pub async fn check(
     DeviceCheck {
         device,
         power: Some(look.power),
+        power_cached: look.weight == Weight::Noted,
         guid: look.identity.guid,
         peer,
         permission,
@@ -67,6 +71,7 @@ pub async fn check(
         // After the first reading, the commands get half of the time that is left.
         start_needs: time_for(1 + 2 * commands),
         boot_device: boot.map(|(device, _)| device),
+        boot_unlisted,
         findings,
     }
 }

@@ -12,7 +12,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{FenceFault, Identity, Permit, Power};
+use vocabulary::{FenceFault, FenceFinding, Identity, Permit, Power};
 
 /// Longest time in which Ironic takes a command: four calls, one of which may wait for the node's lock, which Ironic itself does
 /// for two or three seconds before it says no.
@@ -176,6 +176,22 @@ impl Told {
     }
 }
 
+/// What Ironic's record shows about its own access to the BMC. Its power sync sets the fault after repeated failures, and skips
+/// nodes in maintenance (`ironic/conductor/manager.py`).
+fn no_contact(node: &Node, has_bmc: bool) -> Option<FenceFinding> {
+    let reason = node.maintenance_reason.as_deref().unwrap_or("no reason given");
+    if node.fault.as_deref() == Some("power failure") {
+        Some(FenceFinding::blocking(FenceFault::Ironic, &format!("power failure: {reason}")))
+    } else if node.power_interface.as_deref() == Some("fake") {
+        Some(FenceFinding::blocking(FenceFault::Ironic, "power_interface=fake switches nothing"))
+    } else if node.maintenance && !has_bmc && !reason.starts_with(FENCED_BY) {
+        let detail = format!("Ironic does not poll a node in maintenance: {reason}");
+        Some(FenceFinding::warning(FenceFault::Ironic, &detail))
+    } else {
+        None
+    }
+}
+
 impl PowerDriver for Ironic {
     async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
         let Some(bmc) = self.bmc() else { return self.noted(deadline).await };
@@ -190,10 +206,13 @@ impl PowerDriver for Ironic {
 
     /// Ironic switches, so it has to answer too; the BMC is only read, and its user needs no more than that.
     async fn access(&self, deadline: Instant) -> Result<Access, DriverError> {
-        let Some(bmc) = self.bmc() else { return Ok(Access::default()) };
-        self.read(deadline).await?;
+        let contact = no_contact(&self.read(deadline).await?, self.bmc.is_some());
+        let Some(bmc) = self.bmc() else {
+            return Ok(Access { findings: Vec::from_iter(contact), ..Access::default() });
+        };
         let Access { peer, request_time, mut findings, .. } = bmc.access(deadline).await?;
         findings.retain(|finding| !finding.blocks && finding.fault != FenceFault::BootOverride);
+        findings.extend(contact);
         Ok(Access { peer, request_time, findings, ..Access::default() })
     }
 

@@ -20,7 +20,7 @@ impl Redfish {
         let request_time = Some(begun.elapsed());
         let mut access = Access { request_time, ..self.permission(&system, deadline).await };
         if let Some(device) = self.0.settings.boot_device {
-            boot::check(&system, device, &mut access);
+            boot::check(&self.0.client, &system, device, &mut access, deadline).await;
         }
         Ok(access)
     }

@@ -47,10 +47,27 @@ pub(super) async fn set(
 }
 
 /// Adds what the system's document says about the override.
-pub(super) fn check(system: &System, device: BootDevice, access: &mut Access) {
+pub(super) async fn check(
+    client: &Client,
+    system: &System,
+    device: BootDevice,
+    access: &mut Access,
+    deadline: Instant,
+) {
     access.boot = Some((device, if system.settings().is_some() { 4 } else { 2 }));
     let (target, _) = words(device);
-    if system.lacks_boot_target(target) {
+    let mut offered = system.offers_boot_target(target);
+    // iDRAC10 lists the targets only at the settings resource (sushy, commit 0865ce5; dell/iDRAC-Redfish-Scripting, issue 324).
+    if let (None, Some(path)) = (offered, system.settings()) {
+        match client.read::<System>(&path, deadline).await {
+            Ok(settings) => offered = settings.offers_boot_target(target),
+            Err(error) => {
+                tracing::debug!(%error, "cannot read the boot targets; the override stays unverified");
+            }
+        }
+    }
+    access.boot_unlisted = offered.is_none();
+    if offered == Some(false) {
         let detail = format!("{target} is not among the system's values for BootSourceOverrideTarget");
         access.findings.push(FenceFinding::warning(FenceFault::BootOverride, &detail));
     }

@@ -204,10 +204,10 @@ impl System {
         }
     }
 
-    /// True if it lists the targets of a boot override, and this is none of them.
-    pub fn lacks_boot_target(&self, target: &str) -> bool {
+    /// Whether this is among its targets for a boot override; `None`: it has no list.
+    pub fn offers_boot_target(&self, target: &str) -> Option<bool> {
         let listed = self.boot.get("BootSourceOverrideTarget@Redfish.AllowableValues");
-        listed.and_then(|it| it.as_array()).is_some_and(|all| all.iter().all(|it| it != target))
+        Some(listed?.as_array()?.iter().any(|it| it == target))
     }
 
     /// The path of its settings resource, which takes changes for the next start, if it has one.

@@ -93,7 +93,21 @@ async fn a_bmc_that_shows_it_lacks_the_boot_override_is_reported_beforehand() {
     let (spare, bmc) = ipmi(Firmware::Plain, Mood::AlreadyOff).await;
     bmc.state().boot_completion = Some(0xc1);
     warns_and_stays_off(&spare).await;
-    let (spare, bmc) = redfish(redfish_bmc::Firmware::Plain, Mood::AlreadyOff).await;
-    bmc.lock().unwrap().boot_targets = &["Pxe"];
-    warns_and_stays_off(&spare).await;
+    for firmware in [redfish_bmc::Firmware::Plain, redfish_bmc::Firmware::Idrac10] {
+        let (spare, bmc) = redfish(firmware, Mood::AlreadyOff).await;
+        bmc.lock().unwrap().boot_targets = &["Pxe"];
+        warns_and_stays_off(&spare).await;
+    }
+}
+
+#[tokio::test]
+async fn a_check_notes_a_bmc_that_lists_no_boot_targets() {
+    for firmware in redfish_bmc::Firmware::ALL {
+        let (spare, _bmc) = redfish(firmware, Mood::AlreadyOff).await;
+        assert_eq!(
+            check(&spare).await.boot_unlisted,
+            firmware == redfish_bmc::Firmware::Nulls,
+            "{firmware:?}"
+        );
+    }
 }

@@ -18,7 +18,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket};
-use vocabulary::{CloudAccess, CloudInterface, CloudUser, Identity, Outcome, Refusal, Seen};
+use vocabulary::{CloudAccess, CloudInterface, CloudUser, FenceFault, Identity, Outcome, Refusal, Seen};
 
 const NODE: &str = "9dec6d8d-d678-4a82-bf92-9c664281f301";
 /// For what is waited for in vain.
@@ -197,6 +197,36 @@ fn note(desk: &Ironics, changes: &Value) {
 
 async fn fenced(driver: &Ironic, time: Duration) -> Outcome {
     fence(driver, &Identity::default(), &Lease::endless(), within(time)).await
+}
+
+#[tokio::test]
+async fn a_check_reports_what_ironic_knows_about_a_dead_bmc() {
+    let [unreadable, blocked] = [FenceFault::Unreadable, FenceFault::Ironic].map(|it| Some((it, true)));
+    let paused = |reason| json!({ "maintenance": true, "maintenance_reason": reason });
+    // As `handle_sync_power_state_max_retries_exceeded` leaves the node (ironic/conductor/manager.py).
+    let failed =
+        |power: Option<&str>| json!({ "maintenance": true, "fault": "power failure", "power_state": power });
+    for (record, alone, with_bmc) in [
+        (json!({}), None, None),
+        (failed(None), unreadable, blocked),
+        (failed(Some("power on")), blocked, blocked),
+        (json!({ "power_interface": "fake" }), unreadable, blocked),
+        (paused("new fans"), Some((FenceFault::Ironic, false)), None),
+        (paused("fenced by ha-supervisord, token i7"), None, None),
+    ] {
+        for (has_bmc, expected) in [(false, alone), (true, with_bmc)] {
+            let (desk, driver) = ironic(has_bmc.then(|| redfish_bmc::Bmc::new(Mood::Obeys))).await;
+            note(&desk, &record);
+            let check = crate::check::check(&driver).await;
+            assert_eq!(
+                check.findings.first().map(|it| (it.fault, it.blocks)),
+                expected,
+                "{record} {has_bmc}"
+            );
+            assert_eq!(check.power_cached, check.power.is_some() && !has_bmc);
+            assert!(asked(&desk).iter().all(|request| request == "GET "));
+        }
+    }
 }
 
 const SET: &str = r#"PUT /maintenance {"reason":"fenced by ha-supervisord, token i7"}"#;

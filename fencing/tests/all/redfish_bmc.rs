@@ -33,7 +33,8 @@ pub(crate) enum Firmware {
     /// Rejects the boot mode (community.general, issue 3509) and loses a second request on a connection
     /// (DMTF/python-redfish-library, issue 64).
     Ilo5,
-    /// Takes the boot override only at `Settings` (community.general, issue 11297).
+    /// Takes the boot override only at `Settings` (community.general, issue 11297), and lists its targets only there
+    /// (sushy, commit 0865ce5).
     Idrac10,
     /// Takes it only at `SD` (DMTF/Redfish-Tacklebox, issue 111), and only with the mode (DMTF/Redfishtool, pull request 106).
     Ami,
@@ -192,6 +193,9 @@ async fn system(State(bmc): State<Shared>, headers: HeaderMap) -> Response {
     if let Some(path) = bmc.firmware.settings() {
         system["@Redfish.Settings"] = json!({ "SettingsObject": { "@odata.id": path } });
     }
+    if bmc.firmware == Firmware::Idrac10 {
+        system["Boot"] = json!({ "BootSourceOverrideTarget": "None" });
+    }
     if bmc.firmware == Firmware::Nulls {
         for property in ["Boot", "BootProgress", "SerialNumber"] {
             system[property] = Value::Null;
@@ -199,6 +203,11 @@ async fn system(State(bmc): State<Shared>, headers: HeaderMap) -> Response {
         system["Status"]["Health"] = Value::Null;
     }
     Json(system).into_response()
+}
+
+async fn pending(State(bmc): State<Shared>) -> Json<Value> {
+    let targets = bmc.lock().unwrap().boot_targets;
+    Json(json!({ "Boot": { "BootSourceOverrideTarget@Redfish.AllowableValues": targets } }))
 }
 
 async fn reset(State(bmc): State<Shared>, headers: HeaderMap, body: Bytes) -> Response {
@@ -267,7 +276,7 @@ pub(crate) async fn serve(bmc: Shared) -> SocketAddr {
         .route(SYSTEM, get(system))
         .route(SYSTEM, patch(set))
         .route(&format!("{SYSTEM}/Actions/ComputerSystem.Reset"), post(reset))
-        .route(&format!("{SYSTEM}/{{settings}}"), patch(set))
+        .route(&format!("{SYSTEM}/{{settings}}"), patch(set).get(pending))
         .layer(from_fn_with_state(bmc.clone(), habits))
         .with_state(bmc)
         .into_make_service_with_connect_info::<Used>();

@@ -14,6 +14,8 @@ pub struct DeviceCheck {
     pub device: String,
     /// `None`: the login or the reading failed.
     pub power: Option<Power>,
+    /// The power comes from Ironic's database; the BMC was not contacted.
+    pub power_cached: bool,
     /// The system GUID that the device reports.
     pub guid: Option<String>,
     /// The address and port that its name resolved to, if they identify one machine.
@@ -25,6 +27,8 @@ pub struct DeviceCheck {
     pub start_needs: Millis,
     /// The override that a power-on would set. Only a power-on shows that the device accepts it.
     pub boot_device: Option<BootDevice>,
+    /// The device does not list its boot targets, so nothing suggests that it accepts the override.
+    pub boot_unlisted: bool,
     pub findings: Vec<FenceFinding>,
 }
 
@@ -89,6 +93,8 @@ pub enum FenceFault {
     Wiring,
     Slow,
     BootOverride,
+    /// Ironic cannot switch the node, or has stopped polling its BMC.
+    Ironic,
 }
 
 impl FenceFault {
@@ -107,6 +113,9 @@ impl FenceFault {
                 "raise the named deadline with `hactl policy set`, or reset the device if it used to be faster"
             }
             Self::BootOverride => "set the boot order in the firmware and remove `boot_device`",
+            Self::Ironic => {
+                "run `openstack baremetal node show`; repair the BMC or the node's driver settings, then end its maintenance in Ironic"
+            }
             Self::Password => {
                 "apply the current user and password, or restore them on the device and unlock the account"
             }
@@ -139,6 +148,7 @@ impl fmt::Display for FenceFault {
             Self::Tls => "no usable TLS version or cipher",
             Self::Slow => "device too slow for the policy",
             Self::BootOverride => "boot override not supported",
+            Self::Ironic => "Ironic has no contact with the BMC",
             Self::Password => "wrong password or user",
             Self::SessionsFull => "BMC session table full",
             Self::Login => "login refused",

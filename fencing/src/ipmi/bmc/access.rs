@@ -54,6 +54,7 @@ impl Shared {
             permission: Permission::Granted,
             request_time,
             boot: None,
+            boot_unlisted: false,
             findings: Vec::from_iter(finding),
         }
     }

@@ -57,6 +57,8 @@ fn steps(level: &DeviceCheck, has_guid: bool) -> Vec<(&'static str, String)> {
         ("Permission", permission.to_owned()),
         ("Speed", speed),
     ];
+    let cached = "not verified: the power state is Ironic's record; add `bmc` to check the BMC itself";
+    steps.extend(level.power_cached.then(|| ("BMC", cached.to_owned())));
     let untried =
         |device| format!("{device}, not verified: `hactl spare drill` shows whether the BMC accepts it");
     steps.extend(level.boot_device.map(|device| ("Boot device", untried(device))));
