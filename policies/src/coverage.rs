@@ -3,6 +3,8 @@
 //! Why it exists: a spare that does not fit is found out when it is needed, unless somebody asks before. The questions are
 //! those that a failover would ask, in the same words. What it never does: reserve or promise; the next moment may differ.
 
+mod hold;
+
 use crate::concession::Concession;
 use crate::doubt::is_mass_silence;
 use crate::fence_readiness::{FenceReadiness, start_blocker, unfenceable};
@@ -14,6 +16,7 @@ use crate::placement::{
 use crate::plan::Verdict;
 use crate::policy::{After, Mode, Spares};
 use crate::readiness::{Checked, lacks};
+use crate::risk::{LastResort, Risk, safest};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use crate::view::{NodeView, View};
 use crate::waiting::Waiting;
@@ -36,6 +39,9 @@ pub struct Coverage {
     /// The nodes whose fence check found something, except those in maintenance.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub fences: BTreeMap<NodeId, FenceReadiness>,
+    /// Covered instances that have only spares that may not start.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub last_resorts: BTreeMap<InstanceId, LastResort>,
 }
 
 /// What would happen to one instance.
@@ -118,6 +124,13 @@ impl Loss {
 impl Coverage {
     /// Of this state, by the newest readings of the member that acts.
     pub fn of(state: &ClusterState, view: &View) -> Coverage {
+        let mut coverage = Coverage::without_holds(state, view);
+        hold::uncover(&mut coverage, state);
+        coverage
+    }
+
+    /// The same, except that an instance whose failover would be put on hold keeps its spare: an operator can still move it.
+    pub(crate) fn without_holds(state: &ClusterState, view: &View) -> Coverage {
         let troubles = Troubles::of(view);
         let candidates = troubles.candidates(state, view);
         let policies = state.policies.iter();
@@ -151,7 +164,8 @@ impl Troubles {
             let power = node.and_then(|node| node.power);
             let power = power.map_or(LastPower::NeverAsked, |(power, _)| LastPower::of(power));
             let fence_fault = node.and_then(|node| start_blocker(&node.fence.as_ref()?.levels));
-            Presence { power, fence_fault, waits_hot: node.is_some_and(NodeView::waits_hot) }
+            let boot_risk = node.and_then(|node| Risk::of_boot(&node.fence.as_ref()?.levels));
+            Presence { power, fence_fault, boot_risk, waits_hot: node.is_some_and(NodeView::waits_hot) }
         };
         candidates(state, presence, &|check| self.about(check), view.at)
     }
@@ -216,7 +230,8 @@ impl<'a> Survey<'a> {
                     )
                 })
                 .or_else(|| lacks(&record.instance, &from.node, &trouble));
-            let cover = obstacle.map_or_else(|| self.cover(record, from), Cover::Uncovered);
+            let cover = obstacle
+                .map_or_else(|| self.cover(record, from, &mut coverage.last_resorts), Cover::Uncovered);
             coverage.instances.insert(name.clone(), cover);
         }
         let census = Census::of(self.state);
@@ -228,7 +243,12 @@ impl<'a> Survey<'a> {
         coverage
     }
 
-    fn cover(&mut self, record: &'a InstanceRecord, from: &'a NodeRecord) -> Cover {
+    fn cover(
+        &mut self,
+        record: &'a InstanceRecord,
+        from: &'a NodeRecord,
+        last_resorts: &mut BTreeMap<InstanceId, LastResort>,
+    ) -> Cover {
         let instance = &record.instance;
         let Some(policy) = self.state.policies.get(&record.policy).map(|record| &record.policy) else {
             return Cover::Uncovered(Waiting::NoFittingSpare { missing: vec![] });
@@ -236,7 +256,13 @@ impl<'a> Survey<'a> {
         let wish =
             Wish { instance, spares: &policy.spares, from, kexecs: self.state.kexecs(instance, policy) };
         let hour = policy.acting.hour(self.now);
-        match (self.best(record, from, |_| true), policy.acting.mode_in(&hour)) {
+        let (best, mode) = (self.best(record, from, |_| true), policy.acting.mode_in(&hour));
+        if let Some((Preference { risk: Some(risk), node, .. }, _)) = best
+            && mode != Mode::Shadow
+        {
+            last_resorts.insert(instance.name.clone(), LastResort { spare: node.clone(), risk });
+        }
+        match (best.map(|(spare, gives_up)| (spare.node.clone(), gives_up)), mode) {
             (Some((spare, [])), Mode::Automatic | Mode::Approval) => Cover::Spare(spare),
             (Some((spare, gives_up)), Mode::Automatic | Mode::Approval) => {
                 Cover::Lesser { spare, gives_up: gives_up.to_vec() }
@@ -275,7 +301,7 @@ impl<'a> Survey<'a> {
             if let Some((_, gives_up @ [_, ..])) = spare {
                 loss.gives_up.insert(name.clone(), gives_up.to_vec());
             }
-            let spare = spare.map(|(spare, _)| spare);
+            let spare = spare.map(|(spare, _)| spare.node.clone());
             used.extend(spare.clone());
             loss.spares.insert(name.clone(), spare);
         }
@@ -288,15 +314,16 @@ impl<'a> Survey<'a> {
         record: &'a InstanceRecord,
         from: &'a NodeRecord,
         is_left: impl Fn(&NodeRecord) -> bool,
-    ) -> Option<(NodeId, &'a [Concession])> {
+    ) -> Option<(Preference<'a>, &'a [Concession])> {
         let kexecs = self.state.kexecs(&record.instance, &self.state.policies.get(&record.policy)?.policy);
-        self.ladders.get(&record.policy)?.iter().find_map(|Rung { gives_up, spares }| {
+        let choices = self.ladders.get(&record.policy)?.iter().filter_map(|Rung { gives_up, spares }| {
             let wish = Wish { instance: &record.instance, spares, from, kexecs };
             Some((self.best_by(&wish, &is_left)?, gives_up.as_slice()))
-        })
+        });
+        safest(choices, |(spare, _)| spare.risk)
     }
 
-    fn best_by(&mut self, wish: &Wish<'a>, is_left: &impl Fn(&NodeRecord) -> bool) -> Option<NodeId> {
+    fn best_by(&mut self, wish: &Wish<'a>, is_left: &impl Fn(&NodeRecord) -> bool) -> Option<Preference<'a>> {
         let mut found: Option<Preference> = None;
         for spare in self.fitting(wish.instance, wish.spares).iter() {
             if !is_left(spare.record) || elsewhere(wish, spare).is_some() {
@@ -309,7 +336,7 @@ impl<'a> Survey<'a> {
                 break;
             }
         }
-        found.map(|best| best.node.clone())
+        found
     }
 
     fn fitting(&mut self, instance: &'a Instance, spares: &'a Spares) -> Rc<[&'a Candidate<'a>]> {
@@ -381,9 +408,8 @@ impl<'a> Census<'a> {
                 NodeState::Active { .. } => (!is_failed, is_failed),
                 NodeState::Spare => (!is_failed && record.verdict != Verdict::Unknown, is_failed),
                 NodeState::Fencing { .. } => (false, true),
-                NodeState::Reserved { .. } | NodeState::Quarantined { .. } | NodeState::Cleaning { .. } => {
-                    (false, is_failed)
-                }
+                NodeState::Reserved { .. } => (false, is_failed),
+                NodeState::Quarantined { .. } | NodeState::Cleaning { .. } => (false, false),
             };
             census.watched += u32::from(watched);
             census.failed += u32::from(failed);

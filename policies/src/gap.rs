@@ -43,12 +43,12 @@ pub fn gaps(state: &ClusterState, view: &View, proposal: &Proposal) -> Vec<Gap> 
     if applied.is_err() {
         return vec![];
     }
-    let covered = Coverage::of(&before, view);
+    let covered = Coverage::without_holds(&before, view);
     if let Command::Drain { node, .. } = proposal.command.unforced() {
         carry_over(&mut after, node, &covered);
     }
     presume_heard(&mut after, &before);
-    let (before, after) = (covered, Coverage::of(&after, view));
+    let (before, after) = (covered, Coverage::without_holds(&after, view));
     let mut gaps = vec![];
     for (name, cover) in &after.instances {
         let was_covered = before.instances.get(name).is_some_and(is_covered);

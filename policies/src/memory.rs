@@ -6,6 +6,7 @@ use crate::fence_readiness::{FenceChecks, start_blocker};
 use crate::plan::{Intent, Phase, Verdict};
 use crate::policy::{Detection, Policy};
 use crate::readiness::Checks;
+use crate::risk::Risk;
 use crate::state::ClusterState;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
@@ -59,6 +60,7 @@ pub(crate) struct Presence {
     pub(crate) waits_hot: bool,
     /// Why its fence device could not start it.
     pub(crate) fence_fault: Option<FenceFault>,
+    pub(crate) boot_risk: Option<Risk>,
 }
 
 impl LastPower {
@@ -250,7 +252,8 @@ impl Memory {
     pub(crate) fn presence(&self, node: &NodeId, now: Mono) -> Presence {
         let power = self.powers.get(node).map_or(LastPower::NeverAsked, |last| LastPower::of(last.power));
         let waits_hot = self.fresh_sights(node, now).any(Sight::waits_hot);
-        Presence { power, waits_hot, fence_fault: start_blocker(self.fences.levels(node)) }
+        let boot_risk = Risk::of_boot(self.fences.levels(node));
+        Presence { power, waits_hot, boot_risk, fence_fault: start_blocker(self.fences.levels(node)) }
     }
 
     /// True if some member's fresh report says that the node is alive.

@@ -6,6 +6,7 @@ use crate::memory::{LastPower, Presence};
 use crate::plan::{Start, Verdict};
 use crate::policy::Spares;
 use crate::readiness::{Trouble, ports_out, taken};
+use crate::risk::{Risk, safest};
 use crate::state::{ClusterState, NodeRecord, NodeState};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ pub(crate) struct Choice {
     pub(crate) spare: NodeId,
     /// How it is made to run the instance.
     pub(crate) start: Start,
+    pub(crate) risk: Option<Risk>,
     /// What the policy gave up, for none fits otherwise.
     pub(crate) gives_up: Vec<Concession>,
     /// The others, best first, each with the reason why it was not taken.
@@ -304,14 +306,11 @@ pub(crate) fn choose(
     wish: &Wish,
 ) -> Result<Choice, Vec<(NodeId, String)>> {
     let mut missing = vec![];
-    for Rung { gives_up, spares } in wish.spares.ladder() {
+    let choices = wish.spares.ladder().into_iter().filter_map(|Rung { gives_up, spares }| {
         let wish = Wish { spares: &spares, ..*wish };
-        match choose_by(state, candidates, &wish, gives_up) {
-            Ok(choice) => return Ok(choice),
-            Err(misfits) => missing = misfits,
-        }
-    }
-    Err(missing)
+        choose_by(state, candidates, &wish, gives_up).map_err(|misfits| missing = misfits).ok()
+    });
+    safest(choices, |choice| choice.risk).ok_or(missing)
 }
 
 /// Chooses a spare by exactly these wishes.
@@ -350,7 +349,7 @@ fn choose_by(
         [] => String::new(),
         gives_up => format!(", giving up {}", given_up(gives_up)),
     };
-    let runner_up = |Preference { shared, start, node }: Preference| match (shared, start > chosen.start) {
+    let runner_up = |Preference { shared, start, node, .. }| match (shared, start > chosen.start) {
         (0, false) => (node.clone(), format!("fits as well{also}")),
         (0, true) => (node.clone(), format!("fits, but would start later{also}")),
         (shared, _) => {
@@ -361,14 +360,19 @@ fn choose_by(
             )
         }
     };
+    let runner_up = |other| match other {
+        Preference { risk: Some(risk), node, .. } => (node.clone(), format!("last resort: {risk}")),
+        Preference { risk: None, .. } => runner_up(other),
+    };
     let runners_up = fitting.map(runner_up).chain(misfits.into_iter().map(told));
     let runners_up = runners_up.take(RUNNERS_UP_MAX).collect();
-    Ok(Choice { spare: chosen.node.clone(), start: chosen.start, gives_up, runners_up })
+    Ok(Choice { spare: chosen.node.clone(), start: chosen.start, risk: chosen.risk, gives_up, runners_up })
 }
 
 /// How good a spare is: less is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Preference<'a> {
+    pub(crate) risk: Option<Risk>,
     /// Farthest from the failed node first: what killed it may reach its neighbours.
     shared: usize,
     /// The quickest first. A hot one is known to work as well.
@@ -379,7 +383,7 @@ pub(crate) struct Preference<'a> {
 impl Preference<'_> {
     /// True if none that comes later is better, where hot ones come first.
     pub(crate) fn is_best(&self) -> bool {
-        self.shared == 0 && self.start <= Start::PowerOn
+        self.risk.is_none() && self.shared == 0 && self.start <= Start::PowerOn
     }
 }
 
@@ -392,12 +396,13 @@ pub(crate) fn preference<'a>(wish: &Wish, spare: &Candidate<'a>) -> Preference<'
         (true, false) => Start::PowerCycle,
         (false, _) => Start::PowerOn,
     };
-    Preference { shared: shared.count(), start, node: &node.name }
+    let risk = Risk::of(spare.record, spare.presence.boot_risk, start);
+    Preference { risk, shared: shared.count(), start, node: &node.name }
 }
 
 #[cfg(test)]
 pub(crate) const UNSEEN: Presence =
-    Presence { fence_fault: None, power: LastPower::NeverAsked, waits_hot: false };
+    Presence { fence_fault: None, boot_risk: None, power: LastPower::NeverAsked, waits_hot: false };
 
 #[cfg(test)]
 mod tests {

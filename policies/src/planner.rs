@@ -192,12 +192,16 @@ impl<'a> Desk<'a> {
         let mut gates = self.standing().may_begin(from, &cause, brakes)?;
         let kexecs = self.state.kexecs(instance, &policy.policy);
         let wish = Wish { instance, spares: &policy.policy.spares, from, kexecs };
-        let Choice { spare, start, gives_up, runners_up } = choose(self.state, self.candidates(), &wish)
-            .map_err(|missing| Waiting::NoFittingSpare { missing })?;
+        let Choice { spare, start, gives_up, runners_up, risk } =
+            choose(self.state, self.candidates(), &wish)
+                .map_err(|missing| Waiting::NoFittingSpare { missing })?;
         if !gives_up.is_empty() {
             let found = format!("no spare fits without giving up {}", given_up(&gives_up));
             gates.push(Gate { name: "wishes".to_owned(), found });
         }
+        gates.extend(
+            risk.map(|risk| Gate { name: "last resort".to_owned(), found: format!("{spare}: {risk}") }),
+        );
         gates.extend(self.leave(&wish, &cause, &policy.policy.acting, &spare)?);
         Ok(Decision {
             instance: Some(instance.name.clone()),

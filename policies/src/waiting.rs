@@ -134,6 +134,8 @@ pub enum Waiting {
     },
     /// No fence device of the node passed its check. Said beforehand and never logged: a fence is tried regardless.
     Unfenceable { node: NodeId, fault: FenceFault },
+    /// One more failed node would cause a [`Waiting::Hold`]. Only the coverage reports it; it is never logged.
+    WouldHold { place: String, max: u32, failed: Vec<String> },
     /// Volumes and ports of the old node are not all cut off.
     IsolationMissing { missing: Vec<String> },
     /// The old node is isolated, but not proven to be off.
@@ -324,6 +326,12 @@ impl fmt::Display for Waiting {
                     }
                 })
             }
+            Waiting::WouldHold { place, max, failed } => write!(
+                f,
+                "automatic fencing would be on hold: {place} would exceed its limit of {max} failed nodes; \
+                 repair the failed nodes ({}) or put them into maintenance",
+                failed.join(", ")
+            ),
             Waiting::Unfenceable { node, fault } => {
                 write!(f, "{node} cannot be fenced: {fault}; run `hactl node check {node}`")
             }

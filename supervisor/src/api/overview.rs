@@ -39,6 +39,15 @@ pub struct Placement {
     pub spare: Option<NodeId>,
 }
 
+/// Warnings for the instances that have only spares that may not start.
+pub fn last_resorts(coverage: &Coverage) -> impl Iterator<Item = Attention> {
+    coverage.last_resorts.iter().map(|(name, it)| Attention {
+        about: format!("instance/{name}"),
+        what: it.to_string(),
+        next: Some(it.next_step()),
+    })
+}
+
 impl Facts<'_> {
     pub fn overview(&self, coverage: Option<&Coverage>, last_event_at: Option<Wall>) -> Overview {
         let (mut unprotected, mut placements, mut protected) = (vec![], vec![], vec![]);
@@ -73,6 +82,9 @@ impl Facts<'_> {
     fn cover_step(&self, why: &Waiting, node: &NodeId) -> String {
         match why {
             Waiting::NoFittingSpare { .. } => "free or add a spare; see hactl spare list".to_owned(),
+            Waiting::WouldHold { .. } => {
+                "for each failed node: hactl node maintenance on NODE --reason TEXT".to_owned()
+            }
             _ => self.next_step(&format!("node/{node}")),
         }
     }

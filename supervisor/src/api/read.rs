@@ -124,7 +124,11 @@ pub(super) async fn status(
         instances: facts.state.instances.len() as u64,
         failovers: facts.failovers().into_iter().filter(|line| !line.phase.is_over()).collect(),
         coverage: coverage.as_ref().map(answers::CoverageTold::of),
-        attention: facts.attention(),
+        attention: facts
+            .attention()
+            .into_iter()
+            .chain(coverage.iter().flat_map(super::overview::last_resorts))
+            .collect(),
         overview: Some(facts.overview(coverage.as_ref(), last_event_at)),
     })))
 }

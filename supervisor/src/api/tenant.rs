@@ -236,6 +236,7 @@ fn without_others(reason: Waiting) -> Waiting {
         Waiting::OutsideWindow { begins, meanwhile } => {
             Waiting::OutsideWindow { begins, meanwhile: Box::new(without_others(*meanwhile)) }
         }
+        Waiting::WouldHold { place, max, .. } => Waiting::WouldHold { place, max, failed: vec![] },
         reason @ (Waiting::NotLeader { .. }
         | Waiting::TakingOver
         | Waiting::Unfenceable { .. }

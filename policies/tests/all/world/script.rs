@@ -356,6 +356,7 @@ pub(super) fn act(world: &mut World, line: &str) -> Result<(), String> {
             world.log_loses = true;
             Ok(())
         }
+        ["coverage"] => coverage(world),
         ["log", "works"] => {
             world.log_loses = false;
             Ok(())
@@ -456,6 +457,29 @@ fn order(world: &mut World, verb: &str, rest: &[&str]) -> Result<(), String> {
         (_, _) => command(world, verb, rest)?,
     };
     operator(world, command);
+    Ok(())
+}
+
+/// Prints the leader's answer to `hactl coverage`.
+fn coverage(world: &mut World) -> Result<(), String> {
+    let leader = world.leader.ok_or("no leader")?;
+    let view = world.members.get(&leader).ok_or("no leader")?.engine.view(world.clock(leader));
+    let coverage = Coverage::of(&world.truth, &view);
+    for (name, cover) in &coverage.instances {
+        let text = match (cover, coverage.last_resorts.get(name)) {
+            (_, Some(it)) => format!("{it}; {}", it.next_step()),
+            (Cover::Spare(spare) | Cover::Lesser { spare, .. }, None) => spare.to_string(),
+            (Cover::Moving(plan), None) => plan.to_string(),
+            (Cover::Uncovered(why), None) => format!("[{}] {why}", variant(why)),
+        };
+        let kind = if matches!(cover, Cover::Uncovered(_)) { "wait" } else { "cov" };
+        world.say(kind, &format!("{name}: {text}"));
+    }
+    for (domain, held) in
+        coverage.losses.iter().filter_map(|(domain, loss)| Some((domain, loss.held.as_ref()?)))
+    {
+        world.say("cov", &format!("{domain}: {held}"));
+    }
     Ok(())
 }
 
@@ -632,8 +656,11 @@ fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result<(), String
         ["bmc", "check", "passes"] => machine.check = DeviceCheck::default(),
         ["bmc", "check", "finds", fault] => {
             let fault = serde_json::from_value((*fault).into()).map_err(|e| e.to_string())?;
-            machine.check.findings = vec![FenceFinding::blocking(fault, "scripted")];
+            let blocks = fault != FenceFault::BootOverride;
+            machine.check.findings =
+                vec![FenceFinding { blocks, ..FenceFinding::blocking(fault, "scripted") }];
         }
+        ["bmc", "lists", "no", "boot", "targets"] => machine.check.boot_unlisted = true,
         ["bmc", "resolves", "to", peer] => machine.check.peer = Some((*peer).to_owned()),
         ["is", "checked"] => {
             world.feed(world.leader.ok_or("no leader")?, Input::FenceCheckOrdered { node: node.clone() });

@@ -100,6 +100,15 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
         let losses = coverage.losses.iter().map(row).collect();
         text.push_str(&format!("\n{}", screen.table(&["LOSS OF", "COVERED"], losses, "")));
     }
+    if !coverage.last_resorts.is_empty() {
+        text.push_str(&format!(
+            "\n{}\n",
+            screen.tint(Tone::Careful, "Instances with only last-resort spares")
+        ));
+        for (name, it) in &coverage.last_resorts {
+            text.push_str(&format!("  {name}: {it}\n    Next:  {}\n", it.next_step()));
+        }
+    }
     if !coverage.fences.is_empty() {
         text.push_str(&format!(
             "\n{}\n",

@@ -45,6 +45,23 @@ fn protected_is_said_only_if_nothing_stands_in_the_way() {
 }
 
 #[test]
+fn a_last_resort_spare_and_a_coming_hold_have_a_next_step() {
+    let story = calm();
+    let hold = Waiting::WouldHold { place: "the cluster".into(), max: 1, failed: vec!["n3".into()] };
+    let coverage = Coverage {
+        instances: [(name("web"), Cover::Uncovered(hold))].into(),
+        last_resorts: [(name("web"), LastResort { spare: name("n2"), risk: Risk::DrillFailed })].into(),
+        ..Coverage::default()
+    };
+    let attention = supervisor::api::overview::last_resorts(&coverage).collect();
+    let text = status(&Status { attention, ..covered(&story) }, &screen());
+    assert!(text.starts_with("PROTECTED, with warnings") && text.contains("hactl spare drill n2"), "{text}");
+    let overview = Some(story.facts().overview(Some(&coverage), None));
+    let text = status(&Status { overview, ..covered(&story) }, &screen());
+    assert!(text.starts_with("NOT PROTECTED") && text.contains("hactl node maintenance on"), "{text}");
+}
+
+#[test]
 fn of_many_instances_the_unprotected_come_first_and_a_finished_failover_stays_in_sight() {
     let mut story = mid_failover();
     story.state.plans.get_mut(&PlanId(9)).unwrap().phase = Phase::Done;

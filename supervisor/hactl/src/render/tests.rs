@@ -388,6 +388,7 @@ fn what_would_happen() {
     let short = Loss { spares, gives_up: [(mail.clone(), gives_up.clone())].into(), held: None };
     let coverage = Coverage {
         fences: [].into(),
+        last_resorts: [(db.clone(), LastResort { spare: name("n2"), risk: Risk::DrillFailed })].into(),
         instances: [
             (name("cache"), Cover::Moving(PlanId(9))),
             (db, Cover::Spare(name("n2"))),
