@@ -339,7 +339,7 @@ impl Memory {
 }
 
 /// The latest that an action may take effect after it was sent, by device class.
-fn effect_max(action: &Action, policy: &Policy) -> Millis {
+pub(crate) fn effect_max(action: &Action, policy: &Policy) -> Millis {
     match action {
         Action::Diagnose { .. } | Action::Snapshot { .. } => Millis(0),
         Action::ShutDown { .. }

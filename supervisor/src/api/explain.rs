@@ -108,7 +108,8 @@ fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
             order.by, order.reason
         ));
     }
-    Some(finish(facts, format!("node/{name}"), answer, &[reasons, running].concat(), sections))
+    let waiting = facts.sentences(&[reasons, running].concat(), Some(record));
+    Some(finish(facts, format!("node/{name}"), answer, waiting, sections))
 }
 
 fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> {
@@ -134,7 +135,7 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
         let Order { by, reason, .. } = &order.order;
         answer.push_str(&format!("; {by} requested its evacuation ({reason})"));
     }
-    Some(finish(facts, format!("instance/{name}"), answer, &reasons, sections))
+    Some(finish(facts, format!("instance/{name}"), answer, facts.sentences(&reasons, node), sections))
 }
 
 fn explain_plan(facts: Facts<'_>, id: PlanId) -> Option<Explanation> {
@@ -148,7 +149,7 @@ fn explain_plan(facts: Facts<'_>, id: PlanId) -> Option<Explanation> {
     if let Some(stuck) = &plan.stuck {
         answer.push_str(&format!("; stuck, needs an operator: {stuck}"));
     }
-    let reasons = plan_waiting(facts, id);
+    let reasons = facts.sentences(plan_waiting(facts, id), None);
     Some(finish(facts, format!("failover/{id}"), answer, reasons, planned(plan)))
 }
 
@@ -160,10 +161,9 @@ fn finish(
     facts: Facts<'_>,
     about: String,
     answer: String,
-    reasons: &[Waiting],
+    mut waiting: Vec<String>,
     sections: Vec<Section>,
 ) -> Explanation {
-    let mut waiting: Vec<String> = reasons.iter().map(Waiting::to_string).collect();
     if let Some(why) = &facts.view.not_acting {
         waiting.push(why.to_string());
     }
@@ -186,7 +186,7 @@ fn seen(facts: Facts<'_>, name: &NodeId) -> Section {
     lines.extend(view.into_iter().flat_map(|node| node.probe_warnings()).map(Line::now));
     for (member, view) in &facts.view.members {
         if let Some(doubt) = &view.doubt {
-            lines.push(Line::now(format!("{member} is not counted: {doubt}")));
+            lines.push(Line::now(format!("{member} abstains: {doubt}")));
         }
     }
     if let Some((power, age)) = view.and_then(|view| view.power) {
@@ -237,11 +237,11 @@ fn planned(plan: &Plan) -> Vec<Section> {
 fn evidence(at: Wall, evidence: &Evidence) -> Vec<Line> {
     let mut lines = vec![match evidence.dead {
         0 => "no member reports it down".to_owned(),
-        1 => format!("1 member reports it down, {} required", evidence.needed),
-        dead => format!("{dead} members report it down, {} required", evidence.needed),
+        1 => format!("reported down by 1 member, {} required", evidence.needed),
+        dead => format!("reported down by {dead} members, {} required", evidence.needed),
     }];
     lines.extend(evidence.members.iter().map(|(member, sight)| format!("  {member}: {sight}")));
-    lines.extend(evidence.doubts.iter().map(|(member, doubt)| format!("  {member} is not counted: {doubt}")));
+    lines.extend(evidence.doubts.iter().map(|(member, doubt)| format!("  {member} abstains: {doubt}")));
     lines.extend(evidence.power.map(|power| match power {
         Power::On => "  BMC: power on".to_owned(),
         Power::Off => "  BMC: power off".to_owned(),

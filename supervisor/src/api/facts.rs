@@ -59,8 +59,19 @@ impl Facts<'_> {
 
     /// What the view says, or else the committed reason: a follower's view knows none.
     fn node_waiting(&self, name: &NodeId, record: &NodeRecord) -> Vec<String> {
-        let believed = self.view.nodes.get(name).map(|node| sentences(&node.waiting)).unwrap_or_default();
-        if believed.is_empty() { sentences(record.withheld.as_slice()) } else { believed }
+        let believed = self.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
+        self.sentences(if believed.is_empty() { record.withheld.as_slice() } else { believed }, Some(record))
+    }
+
+    /// A timed wait gets its end as a time of day: `--watch` and `--wait` would print every tick of a countdown.
+    pub(super) fn sentences(&self, reasons: &[Waiting], node: Option<&NodeRecord>) -> Vec<String> {
+        let sentence =
+            |why: &Waiting| match why.expected_end(self.state, node, self.now).map(crate::time::utc) {
+                Some(end) if matches!(why, Waiting::Gray { .. }) => format!("{why} (at about {end})"),
+                Some(end) => format!("{why}; waiting until about {end}"),
+                None => why.to_string(),
+            };
+        reasons.iter().map(sentence).collect()
     }
 
     /// `node show`.
@@ -110,7 +121,12 @@ impl Facts<'_> {
             epoch: record.epoch,
             policy: record.policy.clone(),
             failover,
-            waiting: self.view.instances.get(name).map(|reasons| sentences(reasons)).unwrap_or_default(),
+            waiting: self
+                .view
+                .instances
+                .get(name)
+                .map(|reasons| self.sentences(reasons, None))
+                .unwrap_or_default(),
             vlans: networks.iter().filter_map(Network::vlans).map(|it| it.vlan).collect(),
             volumes: volumes.iter().map(|volume| format!("{}/{}", volume.provider, volume.volume)).collect(),
             boot: boot.as_ref().map(|boot| boot.image.clone()),
@@ -167,7 +183,7 @@ impl Facts<'_> {
     }
 
     fn plan_waiting(&self, id: PlanId) -> Vec<String> {
-        self.view.plans.get(&id).map(|reasons| sentences(reasons)).unwrap_or_default()
+        self.view.plans.get(&id).map(|reasons| self.sentences(reasons, None)).unwrap_or_default()
     }
 
     /// `failover show`.
@@ -239,7 +255,7 @@ impl Facts<'_> {
         }
         for (name, reasons) in &self.view.instances {
             if !reasons.is_empty() {
-                add(format!("instance/{name}"), sentences(reasons).join("; "));
+                add(format!("instance/{name}"), self.sentences(reasons, None).join("; "));
             }
         }
         found
@@ -247,11 +263,14 @@ impl Facts<'_> {
 
     fn node_attention(&self, name: &NodeId, record: &NodeRecord) -> Option<String> {
         let mut what = vec![];
+        let reasons = self.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
+        let says_degraded = reasons.iter().any(|why| matches!(why, Waiting::Gray { .. }));
         match (&record.state, &record.verdict) {
             (NodeState::Quarantined { .. }, _) if record.must_stay_off() => {
                 what.push("quarantined; keep it powered off, its isolation is not proven".to_owned());
             }
             (NodeState::Quarantined { .. }, _) => what.push("quarantined".to_owned()),
+            (_, Verdict::Gray) if says_degraded && record.maintenance.is_none() => {}
             (_, Verdict::Gray | Verdict::Failed(_)) => what.push(record.verdict.to_string()),
             (
                 NodeState::Spare
@@ -279,11 +298,10 @@ impl Facts<'_> {
         if record.maintenance.is_none() && !matches!(record.state, NodeState::Quarantined { .. }) {
             what.extend(waiting);
         } else {
-            let reasons = self.view.nodes.get(name).into_iter().flat_map(|node| &node.waiting);
             let runs = |why: &&Waiting| {
                 matches!(why, Waiting::QuarantinedButOn { .. } | Waiting::QuarantinedButAlive { .. })
             };
-            what.extend(reasons.filter(runs).map(Waiting::to_string));
+            what.extend(reasons.iter().filter(runs).map(Waiting::to_string));
         }
         (!what.is_empty()).then(|| what.join("; "))
     }
@@ -301,6 +319,50 @@ pub fn state_word(state: &NodeState) -> &'static str {
     }
 }
 
-fn sentences(reasons: &[Waiting]) -> Vec<String> {
-    reasons.iter().map(Waiting::to_string).collect()
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::explain::explain;
+    use crate::story::{BEGIN, Story, mid_failover, name};
+
+    /// What `status` and `explain` add to this reason of n1, so many seconds after 05:20:00. Its fence began at 05:21:00.
+    fn added(story: &mut Story, why: &Waiting, seconds: u64) -> String {
+        story.view.nodes.get_mut(&name("n1")).unwrap().waiting = vec![why.clone()];
+        let facts = Facts { state: &story.state, view: &story.view, now: Wall(BEGIN + seconds * 1000) };
+        let text = explain(facts, "n1").unwrap().waiting.remove(0);
+        assert!(facts.attention().iter().any(|it| it.what.ends_with(&text)), "{text}");
+        text.strip_prefix(&why.to_string()).unwrap().to_owned()
+    }
+
+    #[test]
+    fn a_degraded_node_shows_its_deadline_once() {
+        let (mut story, why) = (mid_failover(), Waiting::Gray { after: Millis::secs(30) });
+        assert_eq!(added(&mut story, &why, 68), "", "the verdict is not committed yet");
+        story.state.nodes.get_mut(&name("n1")).unwrap().verdict = Verdict::Gray;
+        assert_eq!(added(&mut story, &why, 68), " (at about 2026-11-23T05:21:30Z)");
+        let overdue = Facts { state: &story.state, view: &story.view, now: Wall(BEGIN + 90_000) };
+        assert!(overdue.attention().iter().any(|it| it.what == why.to_string()));
+    }
+
+    #[test]
+    fn the_fencing_limit_shows_when_the_next_fence_may_begin() {
+        let mut story = mid_failover();
+        let limit = |now, max| Waiting::FencesPer10Min { now, max };
+        assert_eq!(added(&mut story, &limit(2, 2), 200), "", "one of the fences is unknown");
+        let mut later = story.state.plans[&PlanId(9)].clone();
+        (later.decision.from, later.intents[0].at) = (name("n0"), Wall(BEGIN + 180_000));
+        story.state.plans.insert(PlanId(30), later);
+        assert_eq!(added(&mut story, &limit(2, 2), 200), "; waiting until about 2026-11-23T05:31:00Z");
+        assert_eq!(added(&mut story, &limit(2, 1), 200), "; waiting until about 2026-11-23T05:33:00Z");
+    }
+
+    #[test]
+    fn a_cool_down_counts_from_the_end_of_the_command() {
+        let mut story = mid_failover();
+        story.state.policies.get_mut(&name("quick")).unwrap().policy.fencing.power_effect_max =
+            Millis::secs(48);
+        let why = Waiting::Draining { older: "power off n1".into(), token: LogIndex(10) };
+        assert_eq!(added(&mut story, &why, 62), "; waiting until about 2026-11-23T05:21:49Z");
+        assert_eq!(added(&mut story, &why, 110), "");
+    }
 }

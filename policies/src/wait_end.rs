@@ -1,0 +1,53 @@
+//! When a timed wait is expected to end, for display only.
+//!
+//! The estimate comes from the log's timestamps. The planner counts on its own clock, and a new leader may wait longer.
+
+use crate::memory::{BRAKE_WINDOW, effect_max};
+use crate::plan::Verdict;
+use crate::state::{ClusterState, NodeRecord};
+use crate::waiting::Waiting;
+use std::collections::BTreeMap;
+use vocabulary::words::*;
+
+impl Waiting {
+    /// `node` is the node that waits. `None` if the wait is not timed, its start is not in `state`, or the estimate has passed.
+    pub fn expected_end(&self, state: &ClusterState, node: Option<&NodeRecord>, now: Wall) -> Option<Wall> {
+        let (start, length) = if let Waiting::Gray { after } = self {
+            (node.filter(|it| it.verdict == Verdict::Gray)?.judged, *after)
+        } else if let Waiting::FencesPer10Min { now: begun, max } = self {
+            (blocking_fence(state, *begun, *max, now)?, BRAKE_WINDOW)
+        } else if let Waiting::Draining { token, .. } = self {
+            cool_down(state, *token)?
+        } else {
+            return None;
+        };
+        Some(Wall(start.0.saturating_add(length.0))).filter(|end| *end > now)
+    }
+}
+
+/// The start of the fence that must leave the window before another may begin.
+fn blocking_fence(state: &ClusterState, begun: u32, max: u32, now: Wall) -> Option<Wall> {
+    let fences =
+        state.plans.values().filter_map(|plan| Some((&plan.decision.from, plan.intents.first()?.at)));
+    let latest: BTreeMap<_, _> = fences.filter(|(_, at)| now.since(*at) < BRAKE_WINDOW).collect();
+    let mut starts: Vec<Wall> = latest.into_values().collect();
+    // The planner counted others: a tenant sees only its own failovers, for example.
+    if starts.len() != begun as usize {
+        return None;
+    }
+    starts.sort_unstable();
+    starts.get(begun.checked_sub(max)? as usize).copied()
+}
+
+/// When a command ended, and for how long it may still take effect.
+fn cool_down(state: &ClusterState, token: LogIndex) -> Option<(Wall, Millis)> {
+    let policy = match state.intent(token) {
+        Some((plan, _)) => state.policy_even_if_deleted(&plan.decision.policy.0)?,
+        None => {
+            let record = state.nodes.values().find(|it| it.ordered().any(|intent| intent.token == token))?;
+            state.policy_of_node(&record.node.name)?.1
+        }
+    };
+    let intent = state.any_intent(token)?;
+    Some((intent.end.as_ref()?.1, effect_max(&intent.action, &policy.policy)))
+}
