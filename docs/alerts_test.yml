@@ -95,7 +95,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, kind: rack}
             exp_annotations:
-              summary: The loss of 3 failure domains of kind rack would cause an outage.
+              summary: Losing any of 3 failure domains of kind rack would cause an outage.
               action: "`hactl coverage --losing rack/NAME` shows which instances would have no spare."
       - eval_time: 15m
         alertname: HaHardwareNotAsDeclared

@@ -171,7 +171,7 @@ mod tests {
         create(&path, b"one", Access::Private).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         let again = create(&path, b"two", Access::Private).unwrap_err();
-        assert_eq!(again.to_string(), format!("create {}", path.display()));
+        assert_eq!(again.to_string(), format!("cannot create {}", path.display()));
         assert_eq!(read_text(&path).unwrap(), "one");
     }
 

@@ -545,14 +545,10 @@ impl<O: Outside> Loop<O> {
         };
         self.poll.forget(&node);
         match self.seal.open(Secret::AgentKey(&node), sealed) {
-            Err(error) => {
-                tracing::error!(%node, %error, "cannot verify the node's heartbeats; set its agent_key again")
-            }
+            Err(error) => tracing::error!(%node, %error, "unusable agent_key; set it again"),
             Ok(text) => match std::str::from_utf8(&text).unwrap_or_default().parse::<Key>() {
                 Ok(key) => self.tell_ears(ingest::Command::Enroll { node, key, limits }),
-                Err(error) => {
-                    tracing::error!(%node, %error, "cannot verify the node's heartbeats; set its agent_key again")
-                }
+                Err(error) => tracing::error!(%node, %error, "unusable agent_key; set it again"),
             },
         }
     }

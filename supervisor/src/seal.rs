@@ -353,7 +353,7 @@ mod tests {
     fn a_foreign_sealed_text_is_refused_at_the_door() {
         let mut node = described("sealed:v1:00");
         let error = seal_of("c1").seal_node(&mut node, None).unwrap_err();
-        assert!(error.to_string().starts_with("the BMC password of node n1 does not open"));
+        assert!(error.to_string().starts_with("cannot decrypt the BMC password of node n1"));
     }
 
     #[test]

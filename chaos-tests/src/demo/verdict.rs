@@ -155,7 +155,7 @@ mod tests {
         let twice = said(|findings| findings.failovers.push(findings.failovers[0].clone()));
         assert!(twice.contains("exactly one failover, found 2"), "{twice}");
         let never = said(|findings| findings.failovers.clear());
-        assert!(never.contains("there are 0"), "{never}");
+        assert!(never.contains("found 0"), "{never}");
         let open = said(|findings| findings.failovers[0].phase = Phase::Starting);
         assert!(open.contains("should be done, but is starting"), "{open}");
         let other = said(|findings| findings.failovers[0].from = "node-2".parse().unwrap());
@@ -185,7 +185,7 @@ mod tests {
             let handovers = findings.writes.volumes[0].handovers.clone();
             findings.writes.volumes[1].handovers = handovers;
         });
-        assert!(neighbour.contains("vol-2 changed hands"), "{neighbour}");
+        assert!(neighbour.contains("vol-2 changed writers"), "{neighbour}");
     }
 
     #[test]

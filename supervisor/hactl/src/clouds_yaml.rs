@@ -492,8 +492,8 @@ clouds:
     fn what_would_change_who_one_is_and_is_not_understood_is_named() {
         for (name, key) in [
             ("bare", "auth.project_name: it is missing"),
-            ("open", "verify: whoever stands between"),
-            ("lax", "insecure: whoever stands between"),
+            ("open", "verify: TLS verification cannot be turned off"),
+            ("lax", "insecure: TLS verification cannot be turned off"),
             ("old", "identity_api_version: "),
             ("vendor", "profile: "),
             ("above", "username: move it under `auth`"),

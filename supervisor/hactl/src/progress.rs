@@ -185,11 +185,11 @@ pub(crate) fn removed(id: MemberId, status: &Status) -> Progress {
 /// Of `member transfer`.
 pub(crate) fn transferred(to: MemberId, status: &Status) -> Progress {
     if status.answered_by != to {
-        return UnderWay(vec![format!("{} is the leader", status.answered_by)]);
+        return UnderWay(vec![format!("{} leads", status.answered_by)]);
     }
     match &status.not_acting {
-        Some(why) => UnderWay(vec![format!("{to} is the leader but is not active yet: {why}")]),
-        None => Done(vec![format!("{to} is the leader")]),
+        Some(why) => UnderWay(vec![format!("{to} leads but is not active yet: {why}")]),
+        None => Done(vec![format!("{to} leads")]),
     }
 }
 
@@ -362,7 +362,7 @@ mod tests {
         let done = Done(texts(&["interrupt n2 (NMI): done: accepted by the BMC"]));
         assert_eq!(ended(Outcome::Done(Seen::Accepted)), done);
         let Ended(_, why) = ended(Outcome::Unknown(Doubt::LeadershipEnded)) else { panic!() };
-        assert!(why.starts_with("interrupt n2 (NMI): unknown: the leader changed"), "{why}");
+        assert!(why.starts_with("interrupt n2 (NMI): outcome unknown: the leader changed"), "{why}");
         let lost = "the request for n2 is no longer on record; see `hactl events`";
         assert_eq!(by_hand(LogIndex(3), &node), Ended(vec![], lost.into()));
     }

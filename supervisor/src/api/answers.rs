@@ -75,7 +75,7 @@ pub struct MemberLine {
     pub domain: Option<String>,
     /// Age of its latest report in milliseconds; absent for the responding member and for members that never reported.
     pub report_age_ms: Option<u64>,
-    /// Why its observations are unreliable, if they are.
+    /// Why it abstains from failure detection, if it does.
     pub doubt: Option<String>,
     /// Number of log entries that it is behind; reported only by the leader.
     pub behind: Option<u64>,
@@ -151,7 +151,7 @@ pub struct Status {
     pub local: bool,
     /// Why the responding member takes no action, if so.
     pub not_acting: Option<String>,
-    /// Why failure detection is suspended: the members with reliable observations are not a majority.
+    /// Why failure detection is suspended: so many members abstain that the rest are not a majority.
     pub not_judging: Option<String>,
     /// Whether automatic failover is on.
     #[schema(value_type = Object)]
@@ -191,8 +191,7 @@ pub fn not_judging(members: &[MemberLine]) -> Option<String> {
     let doubting: Vec<&&MemberLine> = voters.iter().filter(|member| member.doubt.is_some()).collect();
     let why = doubting.first()?.doubt.as_ref()?;
     let sure = voters.len() - doubting.len();
-    let line =
-        || format!("{} of {} voters cannot observe nodes reliably ({why})", doubting.len(), voters.len());
+    let line = || format!("{} of {} voters are abstaining ({why})", doubting.len(), voters.len());
     (sure * 2 <= voters.len()).then(line)
 }
 

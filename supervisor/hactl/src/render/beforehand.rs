@@ -77,7 +77,7 @@ fn cover_told(cover: &Cover, screen: &Screen) -> String {
 }
 
 fn lesser(spare: &NodeId, gives_up: &[Concession], screen: &Screen) -> String {
-    screen.tint(Tone::Careful, &format!("{spare} (waives {})", given_up(gives_up)))
+    screen.tint(Tone::Careful, &format!("{spare} (gives up {})", given_up(gives_up)))
 }
 
 fn loss_told(loss: &LossTold, screen: &Screen) -> String {

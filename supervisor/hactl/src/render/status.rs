@@ -110,8 +110,8 @@ pub(crate) fn stale_notice(status: &Status, screen: &Screen) -> String {
 
 fn age(status: &Status, screen: &Screen) -> String {
     let heard = match status.majority_age() {
-        Some(age) => format!("last had contact with a majority {} ago", time::length(age)),
-        None => "has had no contact with a majority since it started".to_owned(),
+        Some(age) => format!("last reached a majority {} ago", time::length(age)),
+        None => "has not reached a majority since it started".to_owned(),
     };
     let last = status.overview.as_ref().and_then(|it| it.last_event_at);
     let last = last.map(|at| format!("\nLast recorded change: {}.", screen.at(at))).unwrap_or_default();

@@ -177,7 +177,7 @@ fn a_member_that_may_not_ping_says_so_beforehand_and_judges_a_dead_node() {
                 "instance": [{ "name": "web", "node": "n1", "policy": "quick" }],
             });
             client.order_quietly(reqwest::Method::POST, "/v1/apply", &inventory).await.unwrap();
-            until_it_says(&client, "/v1/explain/n1", "believed to be healthy").await;
+            until_it_says(&client, "/v1/explain/n1", "health: healthy").await;
             for path in ["/v1/status", "/v1/explain/n1"] {
                 until_it_says(&client, path, "probe from m1: ping is not permitted").await;
             }
@@ -188,7 +188,7 @@ fn a_member_that_may_not_ping_says_so_beforehand_and_judges_a_dead_node() {
             )
             .await;
             sh("ip -n node addr flush eth0");
-            until_it_says(&client, "/v1/explain/n1", "believed to be failed").await;
+            until_it_says(&client, "/v1/explain/n1", "health: failed").await;
             stop.send_replace(true);
         };
         let (ended, ()) =

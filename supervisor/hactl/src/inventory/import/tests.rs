@@ -80,7 +80,7 @@ fn what_is_ambiguous_is_named() {
         (with("RAM (MB)", "2.62E+05"), "rounded"),
         (with("RAM", "256"), "size is unclear"),
         (with("RAM", "1.024 GB"), "size is unclear"),
-        (with("iLO", "b2"), "gives another bmc.address"),
+        (with("iLO", "b2"), "has a different bmc.address"),
         (with("Rack", "r1\nn2,b2,ha,p,R1"), "only in case"),
         (with("Rack", "r1\nN1,b2,ha,p,r1"), "line 3 has the same name as line 2"),
         (with("Rack", "r1,r2"), "more cells"),

@@ -37,7 +37,7 @@ async fn a_cloud_is_imported_and_later_changes_are_told_and_taken_one_by_one() {
     let (code, said, _) = run(&daemon, &import);
     assert_eq!(code, 0);
     assert!(said.contains("node/bm-2 "), "{said}");
-    assert!(said.contains("--apply` (with the same --spares) adds 3 nodes, 2 instances."), "{said}");
+    assert!(said.contains("--apply` (with the same --spares) adds 3 nodes and 2 instances."), "{said}");
     // A look has changed nothing, and what is printed as a document is what `apply` takes.
     assert_eq!(daemon.store.read(|state| state.nodes.len()), 0);
     let (code, document, _) = run(&daemon, &[&import[..], &["--document"]].concat());

@@ -29,7 +29,7 @@ async fn policies_are_linted_and_edited() {
     assert!(std::fs::read_to_string(kept).unwrap().contains("suspect_afetr"));
     std::fs::remove_file(kept).unwrap();
     let (code, _, said) = run(&edit, "false");
-    assert!(code == 2 && said.contains("the editor `false` ended with"), "{said}");
+    assert!(code == 2 && said.contains("the editor `false` failed"), "{said}");
     let kept = said.lines().find_map(|line| line.strip_prefix("Your edits are saved in ")).unwrap();
     std::fs::remove_file(kept).unwrap();
 

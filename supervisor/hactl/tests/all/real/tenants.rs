@@ -214,7 +214,7 @@ async fn a_tenant_moves_its_own_instance_in_its_own_name() {
     };
     let (code, _, told) = evacuate("eve", "web-a");
     assert!(
-        code == 6 && told.contains("tenant/aaaa/eve is a reader") && told.contains("role member"),
+        code == 6 && told.contains("tenant/aaaa/eve has the role reader") && told.contains("role member"),
         "{told}"
     );
     for name in ["web-b", "web-x"] {
