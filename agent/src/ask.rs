@@ -1,18 +1,26 @@
 //! What the arguments of the agent's process ask for.
 
+use crate::join::{Code, exchange::Join, install::Install};
 use std::path::PathBuf;
-use vocabulary::LastGasp;
+use std::time::Duration;
+use vocabulary::{LastGasp, Millis, NodeId};
 
 pub const HELP: &str = "\
-Heartbeats of this node for the failover supervisor.
+Sends this node's heartbeats to the failover supervisor.
 
 Usage:
-  ha-agent run --config FILE               send heartbeats until a signal comes
-                                           SIGTERM, SIGINT: say farewell, end; SIGHUP: end without a word
-  ha-agent spare --config FILE             the same as a hot spare: wait for an instance, load its kernel, and go on
-                                           into it (kexec) when the cluster says so; needs boot_services in FILE
-  ha-agent gasp --panic --config FILE      say once that the kernel panicked (for a crash kernel's hook)
-  ha-agent gasp --shutdown --config FILE   say once that the system is shutting down
+  ha-agent join NODE --members IP:PORT,... --code CODE
+                                           get a key, write /etc/ha-agent and start the service;
+                                           `hactl node add` and `hactl node join-code` print this command
+      --dir DIR                            write the files to DIR and start nothing
+      --uuid UUID|none                     compare this with the BMC's GUID instead of the SMBIOS UUID
+      --timeout TIME                       how long to wait for the members (default: 30s)
+  ha-agent run --config FILE               send heartbeats; on SIGTERM or SIGINT report a shutdown and exit,
+                                           on SIGHUP exit without reporting one
+  ha-agent spare --config FILE             run as a hot spare: wait for an instance, then boot its kernel with kexec;
+                                           needs boot_services in FILE
+  ha-agent gasp --panic --config FILE      report a kernel panic (for a crash kernel's hook)
+  ha-agent gasp --shutdown --config FILE   report that the system is shutting down
   ha-agent check --config FILE             check the configuration and its watchdog devices, send nothing
   ha-agent inventory                       print this node's hardware as a [node.capabilities] table
   ha-agent --help | --version
@@ -22,6 +30,7 @@ Usage:
 pub enum Ask {
     Help,
     Version,
+    Join(Install),
     Run(PathBuf),
     Spare(PathBuf),
     Gasp(LastGasp, PathBuf),
@@ -39,6 +48,7 @@ impl Ask {
             match argument {
                 "--help" | "-h" | "help" => return Ok(Ask::Help),
                 "--version" | "-V" => return Ok(Ask::Version),
+                "join" if verb.is_none() && file.is_none() && gasp.is_none() => return join(rest),
                 "--config" => file = Some(PathBuf::from(rest.next().ok_or("--config needs a file")?)),
                 "--panic" => gasp = Some(LastGasp::Panic),
                 "--shutdown" => gasp = Some(LastGasp::Shutdown),
@@ -46,7 +56,7 @@ impl Ask {
                 unknown => return Err(format!("unknown argument {unknown:?}")),
             }
         }
-        let verb = verb.ok_or("say what to do: run, spare, gasp, check or inventory")?;
+        let verb = verb.ok_or("give a command: join, run, spare, gasp, check or inventory")?;
         if verb == "inventory" {
             let alone = file.is_none() && gasp.is_none();
             return if alone { Ok(Ask::Inventory) } else { Err("inventory takes no other arguments".into()) };
@@ -61,6 +71,42 @@ impl Ask {
             (verb, _) => Err(format!("{verb} takes no --panic or --shutdown")),
         }
     }
+}
+
+/// Its errors quote no argument, because a misplaced one may be the code.
+fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Ask, String> {
+    const NEEDS: &str = "join needs NODE, --members and --code; copy the whole command that hactl printed";
+    let (mut node, mut members, mut code, mut dir, mut uuid) = (None, None, None, None, None);
+    let mut timeout = Millis::secs(30);
+    let is_uuid = |text: &str| text.len() <= 38 && text.bytes().filter(u8::is_ascii_hexdigit).count() == 32;
+    while let Some(argument) = rest.next() {
+        let mut value = || rest.next().ok_or_else(|| format!("{argument} needs a value"));
+        match argument {
+            "--help" | "-h" => return Ok(Ask::Help),
+            "--members" => members = Some(value()?),
+            "--code" => code = Some(value()?),
+            "--dir" => dir = Some(PathBuf::from(value()?)),
+            "--timeout" => timeout = value()?.parse().map_err(|_| "--timeout needs a time, such as 30s")?,
+            "--uuid" => match value()? {
+                "none" => uuid = Some(None),
+                text if is_uuid(text) => uuid = Some(Some(text.to_owned())),
+                _ => return Err("--uuid needs a UUID or `none`".into()),
+            },
+            name if node.is_none() => node = Some(name.parse::<NodeId>().map_err(|_| NEEDS)?),
+            _ => return Err(format!("unexpected argument: {NEEDS}")),
+        }
+    }
+    let ((node, members), code) = node.zip(members).zip(code).ok_or(NEEDS)?;
+    let members = members.split(',').map(str::parse).collect::<Result<_, _>>();
+    let members = members.map_err(|_| "--members needs IP:PORT addresses, separated by commas")?;
+    let invalid =
+        "the code is incomplete, mistyped or for another node; copy the whole command that hactl printed";
+    let code = Code::parse(&node, code).ok_or(invalid)?;
+    Ok(Ask::Join(Install {
+        join: Join { node, code, members, timeout: Duration::from_millis(timeout.0) },
+        dir,
+        uuid,
+    }))
 }
 
 #[cfg(test)]
@@ -86,7 +132,11 @@ mod tests {
     #[test]
     fn what_is_not_understood_is_named() {
         for (line, expected) in [
-            ("", "say what to do"),
+            ("", "give a command"),
+            ("join n1 --members 127.0.0.1:1", "join needs"),
+            ("join n1 --members sup-1:7301 --code ab", "IP:PORT"),
+            ("join n1 --members 127.0.0.1:1 --code ab", "incomplete"),
+            ("join n1 --uuid nome", "--uuid needs"),
             ("run", "run needs --config FILE"),
             ("run --config", "--config needs a file"),
             ("run --conf /c", "\"--conf\""),

@@ -222,7 +222,7 @@ fn credential(file: &Path) -> Option<PathBuf> {
     (file == Path::new("/etc/ha-agent/key") && copy.exists()).then_some(copy)
 }
 
-fn read_bounded(file: &Path, what: &'static str) -> Result<Zeroizing<String>, ConfigError> {
+pub(crate) fn read_bounded(file: &Path, what: &'static str) -> Result<Zeroizing<String>, ConfigError> {
     let read = |file: &Path| {
         let mut text = Zeroizing::new(String::new());
         std::fs::File::open(file)?.take(FILE_MAX + 1).read_to_string(&mut text)?;

@@ -16,6 +16,7 @@ pub mod beacon;
 pub mod config;
 pub mod hardware;
 pub mod inventory;
+pub mod join;
 pub mod kept;
 pub mod kexec;
 pub mod key;

@@ -1,8 +1,8 @@
 //! The agent's process: reads its arguments, paces the heartbeats, says farewell.
 //!
 //! Why it exists: a small static binary that a node can run with nothing else installed.
-//! What it never does: it does not fork, obey anybody but its signals and its boot service, or write anything but lines on
-//! its standard error, and food for its watchdogs.
+//! What it never does: `join` aside, it does not fork, obey anybody but its signals and its boot service, or write anything but
+//! lines on its standard error, and food for its watchdogs.
 
 use ha_agent::ask::{Ask, HELP};
 use ha_agent::beacon::Beacon;
@@ -33,6 +33,7 @@ fn main() -> ExitCode {
     let done = match Ask::parse(&arguments) {
         Ok(Ask::Help) => print(HELP),
         Ok(Ask::Version) => print(concat!("ha-agent ", env!("CARGO_PKG_VERSION"), "\n")),
+        Ok(Ask::Join(install)) => install.run(&mut io::stdout()).map_err(Into::into),
         Ok(Ask::Run(file)) => run(&file),
         Ok(Ask::Spare(file)) => spare(&file),
         Ok(Ask::Gasp(why, file)) => read(&file).and_then(|config| {
@@ -93,8 +94,8 @@ fn run(file: &Path) -> Result<(), Box<dyn Error>> {
 /// Waits for an instance as a hot spare.
 fn spare(file: &Path) -> Result<(), Box<dyn Error>> {
     if !standby::root_is_in_memory()? {
-        return Err("the root file system is not in memory: a hot spare leaves its system behind at any moment, and may \
-                    switch the machine off; start it from a RAM disk"
+        return Err("the root file system is not in memory. A hot spare may boot another kernel or power off at any moment; \
+                    start it from a RAM disk"
             .into());
     }
     let signals = block()?;
@@ -102,7 +103,7 @@ fn spare(file: &Path) -> Result<(), Box<dyn Error>> {
     if config.boot_services.is_empty() {
         let file = file.display();
         return Err(format!(
-            "{file}: a hot spare asks the members' boot services: write boot_services = [...]"
+            "{file}: a hot spare needs the members' boot services; add boot_services = [...]"
         )
         .into());
     }
@@ -138,30 +139,30 @@ fn live(config: Config, events: &Receiver<Event>, pass_on: Sender<Event>) -> Res
         match beat_until_event(&mut beacon, watchdog.as_ref(), interval, events, looks.as_ref())? {
             Event::Signal(signal @ Signal::SIGHUP) => {
                 let_go(watchdog.as_mut());
-                say(format_args!("{signal}: ending without a farewell"));
+                say(format_args!("{signal}: exiting without a shutdown notice"));
                 return Ok(());
             }
             Event::Signal(signal) => {
                 farewell(&mut beacon, LastGasp::Shutdown);
                 let_go(watchdog.as_mut());
-                say(format_args!("{signal}: said farewell, ending"));
+                say(format_args!("{signal}: sent a shutdown notice, exiting"));
                 return Ok(());
             }
             Event::Watchdog(what) | Event::Standby(News::Said(what)) => say(format_args!("{what}")),
             // Members take a new life of a node only after the old one has ended.
             Event::Standby(News::GoOn(booting)) => {
-                say(format_args!("going on into {booting}"));
+                say(format_args!("booting {booting}"));
                 farewell(&mut beacon, LastGasp::Shutdown);
                 // Nobody would feed them while the other kernel starts.
                 let_go(watchdog.as_mut());
-                say(format_args!("going on into {booting} failed: {}", kexec::go()));
+                say(format_args!("cannot boot {booting}: {}", kexec::go()));
                 watchdog.as_mut().map_or(Ok(()), |watchdog| watchdog.start(&tell))?;
             }
             Event::Standby(News::Halt(why)) => {
-                say(format_args!("switching off: {why}"));
+                say(format_args!("powering off: {why}"));
                 farewell(&mut beacon, LastGasp::Shutdown);
                 let_go(watchdog.as_mut());
-                say(format_args!("switching off failed: {}", kexec::power_off()));
+                say(format_args!("cannot power off: {}", kexec::power_off()));
                 watchdog.as_mut().map_or(Ok(()), |watchdog| watchdog.start(&tell))?;
             }
         }
@@ -212,7 +213,7 @@ fn beat_until_event(
             Ok(event) => return Ok(event),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
-                return Err("the threads that wait for signals ended".into());
+                return Err("the signal thread stopped unexpectedly; restart the agent".into());
             }
         }
     }

@@ -17,7 +17,7 @@ use crate::seal::{Seal, SealError};
 use crate::tenants::Tenants;
 use crate::tls::{Credentials, TlsError};
 use crate::{notices, notify};
-use futures::future::OptionFuture;
+use futures::future::{FutureExt, OptionFuture};
 use policies::View;
 use raft_store::{BootstrapError, Flight, OpenError, Store, StoreEvent, Timing, Tls};
 use std::net::SocketAddr;
@@ -73,7 +73,8 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let heard = Arc::new(Counters::default());
     let (flight, tape) = Flight::open(home.flight(), config.flight.keep, config.flight.bytes_max);
     let ingest = Ingest::bind(hears, heard.clone()).map_err(DaemonError::Ingest)?;
-    let ingest = ingest.recording(tape.clone()).answering(config.me());
+    let mut ingest = ingest.recording(tape.clone()).answering(config.me());
+    let joins = ingest.joins(seal.join_key().clone()).map_err(DaemonError::Ingest)?;
     let serves = config.member.api_socket().map_err(address)?;
     let listener = listen(serves, "the API").await?;
     let boots = match config.member.boot_listen {
@@ -100,9 +101,13 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let tls = credentials.api_server().map_err(DaemonError::Tls)?;
     let mut notices = JoinSet::new();
     notices.spawn(notices::run(home.clone(), state.clone(), certificates.into()));
+    let lock = api::WriteLock::default();
+    let joins = api::reply_to_joins(state.clone(), lock.clone(), joins);
+    // It ends with the ingest, whose end the runtime reports.
+    notices.spawn(joins.then(|()| std::future::pending()));
     let boot =
         boots.map(|boots| api::serve(boots, None, config.api, api::boot_router(state.clone()), stop.clone()));
-    let api = api::serve(listener, Some(tls), config.api, api::router(state), stop.clone());
+    let api = api::serve(listener, Some(tls), config.api, api::router_with(state, lock), stop.clone());
     let api = tokio::spawn(async move {
         tokio::join!(api, OptionFuture::from(boot));
     });

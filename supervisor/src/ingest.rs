@@ -12,6 +12,7 @@
 //! to it, or the farewell of a node that it has not heard yet. A verdict needs a majority of the members.
 
 mod answer;
+pub(crate) mod join;
 
 use crate::{clock, flight};
 pub use answer::Answered;
@@ -87,7 +88,7 @@ pub struct Batch {
     pub found: Vec<(NodeId, Box<Capabilities>)>,
 }
 
-/// What became of the datagrams, for the metrics. Each datagram moves exactly one of them.
+/// What became of the datagrams, for the metrics. Each datagram but an authentic join request moves exactly one of them.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Heartbeats that were taken.
@@ -264,7 +265,11 @@ fn drain(socket: &UdpSocket, buffers: &mut [[u8; BUFFER_BYTES]], table: &mut Tab
         let received = receive(socket, buffers, &mut headers)?;
         let now = clock::mono();
         for (buffer, (length, from)) in buffers.iter().zip(received.into_iter().flatten()) {
-            table.datagram(buffer.get(..length).unwrap_or(buffer), now);
+            let datagram = buffer.get(..length).unwrap_or(buffer);
+            if table.divert_join(datagram, from.as_ref()) {
+                continue;
+            }
+            table.datagram(datagram, now);
             outbox.put(from, table.take_answer());
         }
         outbox.send(socket.as_raw_fd(), &table.counters.answered);
@@ -327,6 +332,8 @@ pub struct Table {
     slots: HashMap<NodeTag, Slot>,
     counters: Arc<Counters>,
     answers: Answers,
+    /// The key of join codes, and where requests go.
+    joins: Option<(Key, mpsc::Sender<join::Joining>)>,
     news: Vec<(NodeId, Change)>,
     found: Vec<(NodeId, Box<Capabilities>)>,
     /// Gaps that were no news, for the flight recorder; `None`: nobody wants them.
@@ -345,6 +352,7 @@ impl Table {
             slots: HashMap::new(),
             counters,
             answers: Answers::default(),
+            joins: None,
             news: vec![],
             found: vec![],
             gaps: None,

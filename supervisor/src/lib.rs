@@ -19,6 +19,7 @@ pub mod executor;
 pub mod expiry;
 pub mod files;
 pub mod flight;
+pub mod guid;
 pub mod ingest;
 pub mod init;
 mod initiators;
@@ -34,6 +35,7 @@ mod poll;
 pub mod probe;
 pub mod runtime;
 pub mod seal;
+pub mod service;
 #[cfg(test)]
 mod story;
 pub mod telemetry;

@@ -11,6 +11,7 @@
 use crate::files::{self, FileError};
 use chacha20poly1305::aead::{Aead, Payload};
 use chacha20poly1305::{KeyInit, XChaCha20Poly1305, XNonce};
+use ha_agent::key::Key;
 use policies::{AgentDevice, FenceDevice, Node, NodeId, Provider, ProviderId, ProviderKind, Sealed};
 use rand::TryRngCore;
 use std::fmt;
@@ -89,6 +90,7 @@ impl fmt::Display for Secret<'_> {
 #[derive(Clone)]
 pub struct Seal {
     cipher: XChaCha20Poly1305,
+    join_key: Key,
     cluster_id: String,
 }
 
@@ -107,6 +109,11 @@ impl Seal {
         Seal::new(&key, cluster_id).ok_or_else(bad)
     }
 
+    /// What join codes are made with.
+    pub(crate) fn join_key(&self) -> &Key {
+        &self.join_key
+    }
+
     pub fn cluster(&self) -> &str {
         &self.cluster_id
     }
@@ -114,7 +121,8 @@ impl Seal {
     /// From the key's 32 bytes; `None` if it has another length.
     pub fn new(key: &[u8], cluster_id: &str) -> Option<Seal> {
         let cipher = XChaCha20Poly1305::new_from_slice(key).ok()?;
-        Some(Seal { cipher, cluster_id: cluster_id.to_owned() })
+        let join_key = Key::new(blake3::derive_key("ha-supervisor join codes version 1", key));
+        Some(Seal { cipher, join_key, cluster_id: cluster_id.to_owned() })
     }
 
     /// Draws a key, as the text of a key file.

@@ -319,7 +319,7 @@ async fn hot(lab: &mut Lab, strike: Trial) -> Result<String, DemoError> {
     let moved = moving.end(lab).await?;
     let console = lab.console(spare)?;
     let said = console.get(before..).unwrap_or_default();
-    let is_warm = said.contains("going on into web-1") && !said.contains("iPXE initialising");
+    let is_warm = said.contains("ha-agent: booting web-1") && !said.contains("iPXE initialising");
     match moved.to == spare && is_warm {
         true => Ok(format!("{moved}, hot")),
         false => {

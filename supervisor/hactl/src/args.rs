@@ -9,7 +9,7 @@ mod tenant;
 
 pub(crate) use instance::InstanceVerb;
 pub(crate) use inventory::{Export, Import, NodeSet, Writing};
-pub(crate) use node::{NodeDelete, NodeRelease, OnOff, PowerVerb};
+pub(crate) use node::{NodeAdd, NodeDelete, NodeRelease, OnOff, PowerVerb};
 pub(crate) use openstack::OpenstackVerb;
 pub(crate) use policy::PolicyVerb;
 pub(crate) use tenant::AsTenant;
@@ -46,13 +46,14 @@ const GLOBAL: &str = "Global options";
 #[derive(Debug, Parser)]
 #[command(name = "hactl", version, arg_required_else_help = true, after_help = EXIT_CODES)]
 pub(crate) struct Cli {
-    /// File with the cluster's addresses and your credentials.
+    /// File with the cluster's addresses and your credentials (default: /etc/ha/hactl.toml, else /var/lib/ha/hactl.toml).
     #[arg(
         long,
         global = true, help_heading = GLOBAL,
         env = "HACTL_CONFIG",
         value_name = "FILE",
-        default_value = "/etc/ha/hactl.toml"
+        default_value = default_context(),
+        hide_default_value = true
     )]
     pub(crate) context: PathBuf,
     /// Use this context of the file instead of the current one.
@@ -278,6 +279,22 @@ pub(crate) enum Verb {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeVerb {
+    /// Add a server, and print the command that sets up its agent.
+    ///
+    /// The cluster first logs in to the BMC and reads its GUID. Nothing is added if that fails.
+    #[command(
+        after_help = "Example:\n  hactl node add db-1 --address 10.0.1.11 --bmc 10.0.9.11 --user ha --instance orders\n  hactl node add spare-1 --address 10.0.1.13 --bmc 10.0.9.13 --user ha --password-file bmc.pw"
+    )]
+    Add(Box<NodeAdd>),
+    /// Print a new one-time command that sets up a node's agent or replaces its key.
+    #[command(after_help = "Example:\n  hactl node join-code db-1 --ttl 10m")]
+    JoinCode {
+        /// Node name.
+        name: String,
+        /// How long the code is valid; at most 24h.
+        #[arg(long, value_name = "TIME", default_value_t = crate::join_code::TTL)]
+        ttl: policies::Millis,
+    },
     /// List nodes.
     #[command(
         after_help = "Example:\n  hactl node list --watch\n  hactl node list -o json | jq '.[] | select(.state_name == \"spare\")'"
@@ -398,11 +415,11 @@ pub(crate) enum SpareVerb {
     /// List spares and the instances they can take over.
     #[command(after_help = "Example:\n  hactl spare list --watch\n  hactl spare list -o wide")]
     List(Watch),
-    /// Add a new node as a spare.
+    /// Add a spare (like `node add --no-agent --no-check`).
     #[command(
         after_help = "Example:\n  hactl spare add node-9 --bmc 10.1.0.9 --user ha --password-file node-9.pw --domain rack=r2 --port rack/sw1/9\n  pass bmc/node-9 | hactl spare add node-9 --bmc 10.1.0.9:7623 --user ha --password-file - --cipher-suite 3"
     )]
-    Add(Box<SpareAdd>),
+    Add(Box<NewNode>),
     /// Test that a spare boots.
     ///
     /// Powers it on, waits for its agent or a probe reply, and powers it off. Always waits; exits with 1 unless it passes.
@@ -427,7 +444,7 @@ pub(crate) enum SpareVerb {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct SpareAdd {
+pub(crate) struct NewNode {
     /// Node name; a deleted node's name can be reused.
     pub(crate) name: String,
     /// BMC address (default port: 623).
@@ -436,9 +453,9 @@ pub(crate) struct SpareAdd {
     /// BMC user name.
     #[arg(long)]
     pub(crate) user: String,
-    /// File with the BMC password on its first line; `-` is standard input.
+    /// File with the BMC password on its first line; `-` is standard input (default: prompt).
     #[arg(long, value_name = "FILE")]
-    pub(crate) password_file: PathBuf,
+    pub(crate) password_file: Option<PathBuf>,
     /// IPMI cipher suite: 17, or 3 for old BMCs.
     #[arg(long, value_name = "NUMBER", default_value_t = 17)]
     pub(crate) cipher_suite: u8,
@@ -460,6 +477,9 @@ pub(crate) struct SpareAdd {
     /// Boot device to set at each power-on: pxe, pxe-uefi, disk, disk-uefi.
     #[arg(long, value_name = "DEVICE")]
     pub(crate) boot_device: Option<BootDevice>,
+    /// The server's own address, probed by ping and on TCP port 22.
+    #[arg(long, value_name = "IP")]
+    pub(crate) address: Option<std::net::IpAddr>,
     /// TCP address to probe, e.g. its SSH port.
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) probe_tcp: Option<String>,
@@ -613,6 +633,14 @@ pub(crate) struct Bundling {
     /// Overwrite the archive.
     #[arg(long)]
     pub(crate) force: bool,
+}
+
+/// On a member, `hactl` needs no setup.
+fn default_context() -> &'static str {
+    let (configured, member) = ("/etc/ha/hactl.toml", "/var/lib/ha/hactl.toml");
+    // A file that we may not see counts too, so that the error names the missing permission.
+    let is_missing = |file| matches!(std::fs::exists(file), Ok(false));
+    if is_missing(configured) && !is_missing(member) { member } else { configured }
 }
 
 /// `10s`, `2h`, ... in the same form as everywhere else.

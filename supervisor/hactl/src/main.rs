@@ -5,6 +5,7 @@
 
 mod archive;
 mod args;
+mod arm;
 mod bundle;
 mod clouds_yaml;
 mod complete;
@@ -15,8 +16,10 @@ mod contexts;
 mod drill;
 mod feed;
 mod inventory;
+mod join_code;
 mod live;
 mod member;
+mod node_add;
 mod node_check;
 mod openstack;
 mod output;

@@ -201,7 +201,7 @@ impl Session {
                 self.confirm_node(&node, yes, warning).await?;
                 self.order(&format!("/v1/nodes/{}/confirm-off", segment(&node)), &Reason { reason }).await
             }
-            Verb::Arm { reason } => self.order("/v1/arm", &Reason { reason }).await,
+            Verb::Arm { reason } => self.arm(reason).await,
             Verb::Disarm { reason, until } => self.order("/v1/disarm", &Limited { reason, until }).await,
             Verb::Member(verb) => self.member(verb).await,
             Verb::Policy(verb) => self.policy(verb).await,
@@ -269,6 +269,8 @@ impl Session {
                     | NodeState::Cleaning { .. } => Ok(ExitCode::SUCCESS),
                 }
             }
+            NodeVerb::Add(add) => self.add_node(*add).await,
+            NodeVerb::JoinCode { name, ttl } => self.join_code(&name, ttl).await,
             NodeVerb::Set(set) => self.set_node(set).await,
             NodeVerb::Check { name } => self.check_node(&name).await,
             NodeVerb::Delete(delete) => self.delete_node(delete).await,

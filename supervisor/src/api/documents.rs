@@ -30,7 +30,7 @@ const NAMED_MAX: usize = 5;
 
 /// Held from reading the state to the commit, so that no other documents get in between.
 #[derive(Clone, Default)]
-pub(super) struct WriteLock(Arc<tokio::sync::Mutex<()>>);
+pub(crate) struct WriteLock(pub(super) Arc<tokio::sync::Mutex<()>>);
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -264,6 +264,7 @@ fn prepare(
         return Err(bad(format!("{twice} is defined twice")));
     }
     for node in &mut documents.nodes {
+        node.identity.guid = node.identity.guid.as_deref().map(crate::guid::normalize);
         let old = state.nodes.get(&node.name).map(|record| &*record.node);
         seal.seal_node(node, old).map_err(|error| bad(error.to_string()))?;
         super::fence_check::credentials_fit(seal, node, old).map_err(bad)?;

@@ -11,6 +11,7 @@ pub mod compare;
 mod console;
 mod diff;
 mod documents;
+mod enrol;
 mod events;
 pub mod explain;
 pub mod facts;
@@ -18,6 +19,7 @@ mod fence_check;
 mod flight;
 mod gate;
 mod inventory;
+mod join;
 mod members;
 mod openapi;
 pub mod overview;
@@ -35,9 +37,12 @@ pub(crate) use change::read_json;
 pub use change::{Applying, Draining, Limited, Reason, Switch};
 pub use console::{HOW as CONSOLE_HOW, Typing};
 pub use diff::KeyChange;
+pub(crate) use documents::WriteLock;
 pub use documents::{Amending, DryRun};
+pub use enrol::{HeartbeatAddress, JoinCode, NewBmc, NewJoinCode};
 pub use fence_check::NodeCheck;
 pub use inventory::{DifferenceLine, FieldLine, How, ProviderInventory, RemarkLine};
+pub(crate) use join::reply_to_joins;
 pub use members::{NewMember, Transfer};
 pub use openapi::description;
 pub use policy::{Became, Deleting, EffectivePolicy, OtherPolicy, Policing, PolicyVersion};
@@ -85,12 +90,17 @@ pub struct ApiState {
 
 /// All routes, with authentication, limits and metrics around them.
 pub fn router(state: ApiState) -> Router {
+    router_with(state, WriteLock::default())
+}
+
+/// For a member in which joins change documents too.
+pub(crate) fn router_with(state: ApiState, lock: WriteLock) -> Router {
     let body_bytes_max = state.config.api.body_bytes_max;
     let by_leader = middleware::from_fn_with_state(state.clone(), lead);
     answered_here()
         .merge(answered_by_leader().route_layer(by_leader))
         .fallback(unknown_route)
-        .layer(Extension(documents::WriteLock::default()))
+        .layer(Extension(lock))
         .layer(DefaultBodyLimit::max(body_bytes_max))
         .layer(middleware::from_fn_with_state(state.clone(), limit_time))
         .layer(middleware::from_fn_with_state(state.clone(), authenticate))
@@ -107,6 +117,7 @@ fn answered_here() -> Router<ApiState> {
         .route("/v1/members", get(members::list))
         .route("/v1/events", get(events::list))
         .route("/v1/events/follow", get(events::follow))
+        .route("/v1/heartbeat-address", get(enrol::heartbeat_address))
         .route("/v1/flight", get(flight::record))
 }
 
@@ -127,6 +138,8 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/nodes/{name}/power", get(power::look).post(power::switch))
         .route("/v1/nodes/{name}/console", get(console::read).post(console::type_in))
         .route("/v1/nodes/{name}/nmi", post(power::interrupt))
+        .route("/v1/nodes/{name}/join-code", post(enrol::join_code))
+        .route("/v1/bmc-check", post(enrol::check_bmc))
         .route("/v1/instances", get(read::instances))
         .route("/v1/instances/{name}", get(read::instance).delete(change::delete_instance))
         .route("/v1/instances/{name}/evacuate", post(change::evacuate))

@@ -1,8 +1,8 @@
 //! The description of the API (OpenAPI 3.1), made from the handlers themselves.
 
 use super::{
-    answers, change, console, documents, events, explain, fence_check, flight, inventory, members, policy,
-    power, problem, providers, read, spares,
+    answers, change, console, documents, enrol, events, explain, fence_check, flight, inventory, members,
+    policy, power, problem, providers, read, spares,
 };
 use axum::Json;
 use utoipa::OpenApi;
@@ -63,6 +63,9 @@ use utoipa::OpenApi;
         documents::dry_run,
         documents::amend,
         documents::export,
+        enrol::check_bmc,
+        enrol::heartbeat_address,
+        enrol::join_code,
         members::list,
         members::add,
         members::promote,

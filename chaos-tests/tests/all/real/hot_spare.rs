@@ -88,11 +88,9 @@ async fn story() {
     }
     let hot = fail_over(&rack, &member, 1, 2).await;
     let console = std::fs::read_to_string(dir.path().join("machines/node-2/console")).unwrap();
-    for told in [
-        "waits as a hot spare in standby",
-        "going on into web-1 in e2 from system",
-        "[guest] runs web-1 in 2",
-    ] {
+    for told in
+        ["waits as a hot spare in standby", "booting web-1 in e2 from system", "[guest] runs web-1 in 2"]
+    {
         assert!(console.contains(told), "{told:?} is not in {console}");
     }
     assert_eq!(console.matches("iPXE initialising").count(), 1, "it was not started again: {console}");

@@ -1,7 +1,24 @@
 //! What the verbs of `hactl node` take.
 
-use super::{Force, Wait, Yes};
-use clap::{Args, Subcommand, ValueEnum};
+use super::{Force, NewNode, Wait, Yes};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
+
+// Without a probe, a crashed agent looks like a dead server.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("probe").args(["address", "probe_tcp"]).multiple(true).required(true))]
+pub(crate) struct NodeAdd {
+    #[command(flatten)]
+    pub(crate) node: NewNode,
+    /// Name of the workload that runs on it (default: none, the node is a spare).
+    #[arg(long, value_name = "NAME")]
+    pub(crate) instance: Option<policies::InstanceId>,
+    /// Monitor the node by probes only.
+    #[arg(long)]
+    pub(crate) no_agent: bool,
+    /// Do not test the BMC or read its GUID.
+    #[arg(long)]
+    pub(crate) no_check: bool,
+}
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PowerVerb {

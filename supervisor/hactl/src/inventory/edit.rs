@@ -155,7 +155,7 @@ fn typed(steps: &[&str], text: &str) -> Result<Value, &'static str> {
             text.to_lowercase().parse::<bool>().map_err(|_| "write true or false")?.into()
         }
         [.., key] if TEXT_LISTS.contains(key) => text.split(',').map(str::trim).collect(),
-        ["identity", "guid"] => text.replace(['-', '{', '}'], "").to_lowercase().into(),
+        ["identity", "guid"] => supervisor::guid::normalize(text).into(),
         _ => text.into(),
     })
 }

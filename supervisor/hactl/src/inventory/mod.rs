@@ -79,7 +79,7 @@ impl Session {
     }
 }
 
-fn with_upgrade_hint(mut error: ClientError) -> Failure {
+pub(crate) fn with_upgrade_hint(mut error: ClientError) -> Failure {
     if let ClientError::Refused(problem) = &mut error
         && problem.code == Code::NotThere
         && problem.error.contains(" /v1/")
@@ -106,7 +106,7 @@ fn edits(arguments: &[String]) -> Result<Vec<Edit>, Failure> {
     Ok(edits)
 }
 
-fn read_secret(prompt: &str) -> Result<String, Failure> {
+pub(crate) fn read_secret(prompt: &str) -> Result<String, Failure> {
     if std::io::stdin().is_terminal() {
         return rpassword::prompt_password(prompt)
             .map_err(|error| Failure::local("read from the terminal", &error));

@@ -1,0 +1,161 @@
+//! `ha-agent join` on a server: redeems the code, writes the key and the configuration, and starts the service.
+//!
+//! What can fail locally is tried before the code is used up. An existing configuration is never rewritten.
+
+use super::exchange::{Exchange, Join};
+use crate::config::Config;
+use crate::key::Key;
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use vocabulary::causes;
+
+/// Where the systemd unit looks.
+const SERVICE_DIR: &str = "/etc/ha-agent";
+const SMBIOS_UUID: &str = "/sys/class/dmi/id/product_uuid";
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Install {
+    pub join: Join,
+    /// Write the files there and start nothing.
+    pub dir: Option<PathBuf>,
+    /// In place of the SMBIOS UUID; `Some(None)` skips the comparison.
+    pub uuid: Option<Option<String>>,
+}
+
+impl Install {
+    pub fn run(&self, out: &mut impl Write) -> Result<(), String> {
+        let mut say =
+            |line: String| writeln!(out, "{line}").map_err(|error| format!("cannot print: {error}"));
+        let Join { node, members, .. } = &self.join;
+        if self.dir.is_none() {
+            let hint = "Install the package, or add `--dir /etc/ha-agent` and start the agent yourself";
+            systemctl("cat").map_err(|why| format!("{why}. {hint}"))?;
+        }
+        let uuid = self.uuid.clone().map_or_else(smbios_uuid, Ok)?;
+        let mut exchange = Exchange::open(&self.join, uuid)
+            .map_err(|error| format!("cannot prepare the request: {error}"))?;
+        let dir = self.dir.as_deref().unwrap_or(Path::new(SERVICE_DIR));
+        let verified = self.write_files(dir, &mut exchange)?;
+        say(format!("Joined as {node}. The key and agent.toml are in {}.", dir.display()))?;
+        say(match verified {
+            true => "This machine's UUID matches the node's BMC GUID.".to_owned(),
+            false => format!(
+                "warning: cannot verify that the BMC belongs to this machine: its UUID or the node's GUID is unknown. \
+                 Check the BMC address in `hactl node check {node}` before you arm the cluster."
+            ),
+        })?;
+        if self.dir.is_some() {
+            return say(format!(
+                "Start the agent: ha-agent run --config {}",
+                dir.join("agent.toml").display()
+            ));
+        }
+        let hint = "Check `journalctl -u ha-agent`, the addresses in agent.toml and the firewall. You need no new code";
+        systemctl("enable").and_then(|()| systemctl("restart")).map_err(|why| format!("{why}. {hint}"))?;
+        let unheard = exchange.unheard_by(self.join.timeout)?;
+        let heard = members.len() - unheard.len();
+        say(format!("{heard} of {} members receive heartbeats from {node}.", members.len()))?;
+        match unheard.is_empty() {
+            true => Ok(()),
+            false => Err(format!("no heartbeat was confirmed by {unheard:?}. {hint}")),
+        }
+    }
+
+    /// Puts the files in place only if the cluster accepts the code.
+    fn write_files(&self, dir: &Path, exchange: &mut Exchange<'_>) -> Result<bool, String> {
+        let failed = |error: io::Error| {
+            format!("cannot write to {}: {error}; check the disk, and run this as root", dir.display())
+        };
+        let dir = std::path::absolute(dir).map_err(failed)?;
+        if !dir.exists() {
+            // The service's user has to enter it, whatever the umask.
+            fs::create_dir_all(&dir)
+                .and_then(|()| fs::set_permissions(&dir, Permissions::from_mode(0o755)))
+                .map_err(failed)?;
+        }
+        let (key_file, file, key) = (dir.join("key"), dir.join("agent.toml"), exchange.key());
+        let mut staged = vec![Staged::new(&key_file, &key.to_hex(), 0o600).map_err(failed)?];
+        let text = if file.exists() {
+            fs::read_to_string(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?
+        } else {
+            let text = self.configuration(&key_file);
+            staged.push(Staged::new(&file, &text, 0o644).map_err(failed)?);
+            text
+        };
+        self.check(&file, &text, &key_file, &key)?;
+        let verified = exchange.redeem()?;
+        staged.iter().try_for_each(|it| fs::rename(&it.aside, &it.target)).map_err(failed)?;
+        File::open(&dir).and_then(|dir| dir.sync_all()).map_err(failed)?;
+        Ok(verified)
+    }
+
+    fn configuration(&self, key_file: &Path) -> String {
+        let members: Vec<String> = self.join.members.iter().map(ToString::to_string).collect();
+        let (node, key_file) = (&self.join.node, toml::Value::from(key_file.display().to_string()));
+        format!(
+            "node = \"{node}\"\nkey_file = {key_file}\n\n[[paths]]\nname = \"a\"\nmembers = {members:?}\n"
+        )
+    }
+
+    /// Whether an agent with this configuration would run as this node, with the new key.
+    fn check(&self, file: &Path, text: &str, key_file: &Path, key: &Key) -> Result<(), String> {
+        let read = |named: &Path, what| match named == key_file {
+            true => Ok(key.to_hex()),
+            false => crate::config::read_bounded(named, what),
+        };
+        let config = Config::parse(file, text, read).map_err(|error| causes(&error))?;
+        if config.node == self.join.node && config.key == *key {
+            return Ok(());
+        }
+        Err(format!(
+            "{} names another node or key. If this machine is {}, delete the file, or correct `node` and set key_file = {key_file:?}",
+            file.display(),
+            self.join.node
+        ))
+    }
+}
+
+/// A complete file next to its target. It is deleted unless it has been renamed.
+struct Staged {
+    aside: PathBuf,
+    target: PathBuf,
+}
+
+impl Staged {
+    fn new(target: &Path, text: &str, mode: u32) -> io::Result<Staged> {
+        let aside = target.with_extension(format!("new-{}", std::process::id()));
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&aside)?;
+        let staged = Staged { aside, target: target.to_owned() };
+        file.set_permissions(Permissions::from_mode(mode))?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        Ok(staged)
+    }
+}
+
+impl Drop for Staged {
+    fn drop(&mut self) {
+        // After the rename there is nothing to delete, and nothing reads a file that is left over.
+        fs::remove_file(&self.aside).ok();
+    }
+}
+
+fn smbios_uuid() -> Result<Option<String>, String> {
+    match fs::read_to_string(SMBIOS_UUID) {
+        Ok(text) => Ok(Some(text.trim().to_owned())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(format!("cannot read {SMBIOS_UUID}: {error}; run this as root")),
+    }
+}
+
+fn systemctl(verb: &str) -> Result<(), String> {
+    let why = match Command::new("systemctl").args([verb, "ha-agent"]).output() {
+        Ok(output) if output.status.success() => return Ok(()),
+        Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(format!("`systemctl {verb} ha-agent` failed: {}", why.trim_end_matches(['.', '\n'])))
+}

@@ -1,0 +1,35 @@
+//! `hactl arm`: arms the cluster, and names the instances that still would not fail over.
+
+use crate::run::{Done, Session};
+use crate::wait::Told;
+use policies::{Cover, Coverage, Waiting, first_of};
+use std::process::ExitCode;
+use supervisor::api::Reason;
+
+/// Instances that are named; `hactl coverage` lists all.
+const NAMED_MAX: usize = 5;
+
+impl Session {
+    pub(crate) async fn arm(&self, reason: String) -> Done {
+        self.commit("/v1/arm", &Reason { reason }).await?;
+        Told::default().tell(match self.client.get("/v1/coverage").await {
+            Ok(coverage) => warnings(&coverage),
+            Err(error) => {
+                vec![format!("warning: cannot check what is protected: {error}; run `hactl status`")]
+            }
+        })?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+fn warnings(coverage: &Coverage) -> Vec<String> {
+    let lines = coverage.instances.iter().filter_map(|(name, cover)| match cover {
+        Cover::Uncovered(Waiting::NothingToIsolate { .. }) => Some(format!(
+            "warning: {name} would not fail over: it has no volume or port to revoke, and its policy does not accept power-off \
+             alone. To accept it: hactl policy set POLICY fencing.power_alone=true --reason TEXT"
+        )),
+        Cover::Uncovered(why) => Some(format!("warning: {name} would not fail over: {why}. See `hactl status`")),
+        Cover::Spare(_) | Cover::Lesser { .. } | Cover::Moving(_) => None,
+    });
+    first_of(lines, NAMED_MAX)
+}

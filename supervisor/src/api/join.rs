@@ -1,0 +1,120 @@
+//! The members' side of `ha-agent join`. The leader redeems a code by storing the node's document with a new key.
+//!
+//! A code is bound to the key that it replaces, so that one commit uses it up at every member. It needs no log entry of its own.
+
+use super::change::propose;
+use super::documents::WriteLock;
+use super::{ApiState, Code, Problem};
+use crate::auth::{Caller, Reach, Role};
+use crate::ingest::join::{Joining, Joins};
+use crate::seal::Secret;
+use crate::{clock, guid, time};
+use ha_agent::join::{Kind, Outcome, Reply};
+use policies::{Command, Documents, Node, NodeRecord, NodeState, Sight, Verdict};
+use std::time::Duration;
+
+/// Replies to requests until the ingest ends.
+pub(crate) async fn reply_to_joins(state: ApiState, lock: WriteLock, mut joins: Joins) {
+    let limit = Duration::from_millis(state.config.api.request_time_max.0);
+    while let Some(joining) = joins.requests.recv().await {
+        let Joining { code, request, from, .. } = &joining;
+        let redeemed = tokio::time::timeout(limit, redeem(&state, &lock, &joining)).await;
+        let outcome = match redeemed.unwrap_or_else(|_| Err(Problem::outcome_unknown())) {
+            Ok(()) => joined(&state, &joining).unwrap_or(Outcome::Undecided),
+            Err(Problem { code, error, hint }) => {
+                tracing::info!(node = %request.node, %from, error, "an agent could not join");
+                if code == Code::Rejected {
+                    Outcome::Refused(format!("{error}; {hint}"))
+                } else {
+                    Outcome::Undecided
+                }
+            }
+        };
+        let reply = code.encode(Kind::Reply, &Reply { nonce: request.nonce, to: request.to, outcome });
+        if let Err(error) = reply.and_then(|reply| joins.socket.send_to(&reply, from)) {
+            tracing::warn!(node = %request.node, %from, %error, "cannot reply to a join request");
+        }
+    }
+}
+
+/// The reply if the node has the key that this request asks for. Any member can give it, as often as it is asked.
+fn joined(state: &ApiState, joining: &Joining) -> Option<Outcome> {
+    let Joining { code, request, sequence, .. } = joining;
+    let node = state.store.read(|state| Some(state.nodes.get(&request.node)?.node.clone()))?;
+    let key = state.seal.open(Secret::AgentKey(&node.name), node.agent_key.as_ref()?).ok()?;
+    let verified = matches!(verify_machine(&node, joining), Ok(true));
+    // Hashes compare in constant time.
+    let is_same = blake3::hash(&key) == blake3::hash(code.agent_key(&request.nonce).to_hex().as_bytes());
+    is_same.then_some(Outcome::Joined { verified, sequence: *sequence })
+}
+
+async fn redeem(state: &ApiState, lock: &WriteLock, joining: &Joining) -> Result<(), Problem> {
+    let Joining { ticket, code, request, from, .. } = joining;
+    if !state.store.is_leader() {
+        return Ok(());
+    }
+    let _held = lock.0.lock().await;
+    state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
+    let name = &request.node;
+    let (record, armed) = state.store.read(|state| (state.nodes.get(name).cloned(), state.armed.armed));
+    if joined(state, joining).is_some() {
+        return Ok(());
+    }
+    let record =
+        record.ok_or_else(|| refused(format!("node {name} was deleted"), "run `hactl node add` again"))?;
+    let new_code = format!("get a new one with `hactl node join-code {name}`");
+    if !ticket.replaces(record.node.agent_key.as_ref()) {
+        return Err(refused("this code was already used, or the node's key has changed", new_code));
+    }
+    if clock::wall() >= ticket.expires() {
+        return Err(refused(format!("this code expired at {}", time::utc(ticket.expires())), new_code));
+    }
+    verify_machine(&record.node, joining)?;
+    if armed && is_monitored(state, &record) {
+        return Err(refused(
+            format!("{name} is in service and could be fenced while its key changes"),
+            format!("run `hactl node maintenance on {name} --reason TEXT`, then this command again"),
+        ));
+    }
+    let key = state.seal.seal(Secret::AgentKey(name), code.agent_key(&request.nonce).to_hex().as_bytes());
+    let key = key.map_err(|error| Problem::broken(policies::causes(&error)))?;
+    let nodes = vec![Node { agent_key: Some(key), ..(*record.node).clone() }];
+    let by = format!("join/{}", from.ip().to_canonical());
+    let caller = Caller { name: by, role: Role::Operator, reach: Reach::Cluster };
+    propose(state, &caller, Command::Describe(Box::new(Documents { nodes, ..Documents::default() })))
+        .await
+        .map(drop)
+}
+
+/// Whether a gap in the node's heartbeats would count as a failure. The verdict lags a moment behind the members' reports.
+fn is_monitored(state: &ApiState, record: &NodeRecord) -> bool {
+    let view = state.view.borrow();
+    let mut sights = view.nodes.get(&record.node.name).into_iter().flat_map(|node| node.sights.values());
+    let was_heard =
+        record.verdict != Verdict::Unknown || sights.any(|sight| matches!(sight, Sight::Alive { .. }));
+    was_heard && record.maintenance.is_none() && matches!(record.state, NodeState::Active { .. })
+}
+
+/// A GUID that was read from a BMC does not show whose BMC it is. The server's own UUID does. False: nothing to compare.
+fn verify_machine(node: &Node, joining: &Joining) -> Result<bool, Problem> {
+    let uuid = joining.request.uuid.as_deref().map(guid::normalize).filter(|uuid| guid::is_unique(uuid));
+    let (Some(uuid), Some(guid)) = (uuid, &node.identity.guid) else { return Ok(false) };
+    if policies::guid_orders(&uuid).contains(guid) {
+        return Ok(true);
+    }
+    let (name, uuid) =
+        (&node.name, uuid.chars().filter(char::is_ascii_hexdigit).take(32).collect::<String>());
+    Err(refused(
+        format!(
+            "this machine has UUID {uuid}, but the BMC of {name} has GUID {guid}, so a fence could power off the wrong server"
+        ),
+        format!(
+            "if this machine is {name}, run `hactl node set {name} bmc.address=ADDRESS identity.guid={uuid}` and `hactl node check {name}`, \
+             then join again. If you are sure that the BMC is this machine's, add `--uuid none`"
+        ),
+    ))
+}
+
+fn refused(error: impl Into<String>, hint: impl Into<String>) -> Problem {
+    Problem::new(Code::Rejected, error, hint)
+}

@@ -1,0 +1,69 @@
+//! Takes join requests out of the stream of heartbeats. Another task replies to them, so they never delay the ingest.
+
+use super::{Ingest, IngestError, Table};
+use ha_agent::join::{Code, Kind, Request, Ticket};
+use ha_agent::key::Key;
+use ha_agent::wire::NodeTag;
+use nix::sys::socket::SockaddrStorage;
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::AsFd;
+use std::sync::atomic::Ordering::Relaxed;
+use tokio::sync::mpsc;
+
+/// Requests that wait for a reply. Further ones are dropped; agents repeat theirs.
+const QUEUED_MAX: usize = 64;
+
+/// A request whose sender has a code of this cluster for this node. The code may be used or expired.
+pub(crate) struct Joining {
+    pub(crate) ticket: Ticket,
+    pub(crate) code: Code,
+    pub(crate) request: Request,
+    pub(crate) from: SocketAddr,
+    /// Of the newest heartbeat, if the node is watched with the key that this request asks for.
+    pub(crate) sequence: Option<u64>,
+}
+
+pub(crate) struct Joins {
+    pub(crate) requests: mpsc::Receiver<Joining>,
+    /// The heartbeat socket, for replies. It does not block.
+    pub(crate) socket: UdpSocket,
+}
+
+impl Ingest {
+    /// Accepts codes that were made with this key.
+    pub(crate) fn joins(&mut self, cluster: Key) -> Result<Joins, IngestError> {
+        let socket = self.socket.as_fd().try_clone_to_owned();
+        let socket = socket.map_err(|source| IngestError::Open { at: self.local, source })?.into();
+        let (queue, requests) = mpsc::channel(QUEUED_MAX);
+        self.table.joins = Some((cluster, queue));
+        Ok(Joins { requests, socket })
+    }
+}
+
+impl Table {
+    /// True if the datagram has the form of a join request.
+    pub(super) fn divert_join(&self, datagram: &[u8], from: Option<&SockaddrStorage>) -> bool {
+        let (Some(ticket), Some((cluster, queue))) = (Ticket::of_request(datagram), &self.joins) else {
+            return false;
+        };
+        let code = Code::new(cluster, ticket);
+        let request = code.decode::<Request>(Kind::Request, datagram);
+        let request = request.filter(|request| NodeTag::of(request.node.as_str()) == ticket.node);
+        let Some((request, from)) = request.zip(from.and_then(address)) else {
+            self.counters.bad_mac.fetch_add(1, Relaxed);
+            return true;
+        };
+        let peer = self.slots.get(&ticket.node).and_then(|slot| self.peers.get(slot.0 as usize)?.as_ref());
+        let peer = peer.filter(|peer| peer.key == code.agent_key(&request.nonce));
+        let sequence = peer.and_then(|peer| peer.newest).map(|(_, sequence)| sequence);
+        if queue.try_send(Joining { ticket, code, request, from, sequence }).is_err() {
+            tracing::debug!(%from, "dropped a join request: too many are waiting");
+        }
+        true
+    }
+}
+
+fn address(from: &SockaddrStorage) -> Option<SocketAddr> {
+    let v4 = from.as_sockaddr_in().map(|it| SocketAddr::V4((*it).into()));
+    v4.or_else(|| from.as_sockaddr_in6().map(|it| SocketAddr::V6((*it).into())))
+}
