@@ -17,21 +17,21 @@ use zeroize::{Zeroize, Zeroizing};
 
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    #[error("{} is there already, and nothing is overwritten; choose another directory, or remove it if it is yours to remove", .0.display())]
+    #[error("{} already exists; nothing was changed. Choose another --dir, or empty this one if its member is no longer needed", .0.display())]
     Exists(PathBuf),
-    #[error("check the values for the new member")]
+    #[error("invalid settings for the new member")]
     Config(#[source] ConfigError),
-    #[error("make the directory of a member")]
+    #[error("cannot set up the member's files")]
     File(#[source] FileError),
-    #[error("make the certificates")]
+    #[error("cannot create the certificates")]
     Pki(#[source] PkiError),
-    #[error("make the sealing key")]
+    #[error("cannot create the sealing key")]
     Seal(#[source] SealError),
-    #[error("read what another member wrote")]
+    #[error("invalid bundle or hactl.toml")]
     Document(#[source] DocumentError),
     #[error("{0}")]
     Refused(String),
-    #[error("draw the cluster's id from the operating system")]
+    #[error("cannot generate a random cluster id")]
     Random(#[source] rand::rand_core::OsError),
 }
 
@@ -67,6 +67,8 @@ struct Bundle {
 
 /// The bundles that this program reads.
 const BUNDLE_FORMAT: u32 = 1;
+/// Begins a line with the API of a member. It is a comment because the first release refuses unknown keys.
+const ENDPOINT: &str = "# endpoint: ";
 
 impl Drop for Bundle {
     fn drop(&mut self) {
@@ -163,15 +165,26 @@ pub fn invite(
     out: &Path,
     now: Timestamp,
 ) -> Result<(), InitError> {
+    invite_with(home, id, addrs, now, |bundle| files::create(out, bundle, Access::Private))
+}
+
+/// As [`invite`], but hands the bundle to `write`.
+pub fn invite_with(
+    home: &Home,
+    id: MemberId,
+    addrs: Addresses,
+    now: Timestamp,
+    write: impl FnOnce(&[u8]) -> Result<(), FileError>,
+) -> Result<(), InitError> {
     let config = Config::load(home).map_err(InitError::Config)?;
     if config.me() == id {
         return Err(InitError::Refused(format!(
-            "{} is this member's own number; numbers are never used twice",
+            "{} is this member's id, and ids are never used twice; choose another --id",
             id.0
         )));
     }
     if !home.ca_key().exists() {
-        let why = format!("{} is not here: run invite where `init` was run", home.ca_key().display());
+        let why = format!("{} does not exist; run `invite` where `init` was run", home.ca_key().display());
         return Err(InitError::Refused(why));
     }
     let member = addrs.into_member(id);
@@ -189,16 +202,13 @@ pub fn invite(
         cluster: config.cluster,
         member,
     };
-    let text = Zeroizing::new(to_toml(&bundle)?);
-    files::create(out, text.as_bytes(), Access::Private).map_err(InitError::File)?;
-    add_endpoint(home, endpoint)
-}
-
-fn add_endpoint(home: &Home, endpoint: String) -> Result<(), InitError> {
     let path = home.hactl();
     let text = files::read_text(&path).map_err(InitError::File)?;
     let mut context: Context =
         document::read(&path.display().to_string(), &text).map_err(InitError::Document)?;
+    let mut text = Zeroizing::new(to_toml(&bundle)?);
+    text.extend(context.endpoints.iter().filter(|it| **it != endpoint).map(|it| format!("{ENDPOINT}{it}\n")));
+    write(text.as_bytes()).map_err(InitError::File)?;
     if !context.endpoints.contains(&endpoint) {
         context.endpoints.push(endpoint);
         files::replace(&path, context_text(&context)?.as_bytes(), Access::Public).map_err(InitError::File)?;
@@ -211,13 +221,26 @@ fn add_endpoint(home: &Home, endpoint: String) -> Result<(), InitError> {
 /// # Errors
 /// [`InitError`]; [`InitError::Exists`] before anything is written.
 pub fn join(home: &Home, bundle: &Path) -> Result<Config, InitError> {
-    refuse_existing(home)?;
     let text = Zeroizing::new(files::read_text(bundle).map_err(InitError::File)?);
-    let mut bundle: Bundle =
-        document::read(&bundle.display().to_string(), &text).map_err(InitError::Document)?;
+    join_from(home, &bundle.display().to_string(), &text)
+}
+
+/// As [`join`], from the bundle's text. `hactl` on this member uses the member's own certificate.
+pub fn join_from(home: &Home, source: &str, text: &str) -> Result<Config, InitError> {
+    refuse_existing(home)?;
+    let mut bundle: Bundle = document::read(source, text).map_err(InitError::Document)?;
+    let others = text.lines().filter_map(|line| line.strip_prefix(ENDPOINT)).map(str::to_owned);
+    let context = Context {
+        // Its own comes last: until it is added, it knows nothing of the cluster.
+        endpoints: others.chain([format!("https://{}", bundle.member.api_addr)]).collect(),
+        ca: "ca.pem".into(),
+        cert: Some("member.pem".into()),
+        key: Some("member.key".into()),
+        token_file: None,
+    };
     if bundle.format != BUNDLE_FORMAT {
         let why = format!(
-            "the bundle has format {}, this program reads {BUNDLE_FORMAT}: use one version",
+            "the bundle has format {}, but this program reads format {BUNDLE_FORMAT}; install the same version on both machines",
             bundle.format
         );
         return Err(InitError::Refused(why));
@@ -228,6 +251,9 @@ pub fn join(home: &Home, bundle: &Path) -> Result<Config, InitError> {
         key: Zeroizing::new(std::mem::take(&mut bundle.key)),
     };
     files::create_dir(home.dir()).map_err(InitError::File)?;
+    if !home.hactl().exists() {
+        write_all(&[(home.hactl(), &context_text(&context)?, Access::Public)])?;
+    }
     write_member(home, &bundle.ca, &issued, &bundle.seal_key, &text, true)?;
     Ok(config)
 }
@@ -294,7 +320,7 @@ fn context_text(context: &Context) -> Result<String, InitError> {
 }
 
 fn to_toml(value: &impl Serialize) -> Result<String, InitError> {
-    toml::to_string(value).map_err(|error| InitError::Refused(format!("write TOML: {error}")))
+    toml::to_string(value).map_err(|error| InitError::Refused(format!("cannot write TOML: {error}")))
 }
 
 #[cfg(test)]

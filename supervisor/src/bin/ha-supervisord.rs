@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use policies::{MemberId, Wall};
 use std::io::{BufRead, IsTerminal, Read, Write};
 use std::net::Ipv6Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use supervisor::auth::{Role, Tokens, create_token};
 use supervisor::config::{Config, Home};
@@ -16,14 +16,13 @@ use supervisor::expiry::Validity;
 use supervisor::init::{self, Addresses};
 use supervisor::notices::{Notice, Status, webhook};
 use supervisor::seal::Seal;
+use supervisor::service::{self, SERVICE_DIR};
 use supervisor::{clock, daemon, files, inspect, telemetry, tls};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
+use zeroize::Zeroizing;
 
-/// The directory that the systemd unit runs.
-const SERVICE_DIR: &str = "/var/lib/ha";
-
-/// Watches bare-metal servers, fences the dead and brings their instances back on spares.
+/// Monitors bare-metal servers, fences failed ones and restarts their instances on spares.
 #[derive(Parser)]
 #[command(name = "ha-supervisord", version, arg_required_else_help = true)]
 struct Cli {
@@ -33,42 +32,50 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Make a new cluster: its CA, its sealing key and the directory of its first member.
-    #[command(after_help = "Example:\n  ha-supervisord init --cluster prod --host 10.0.0.1")]
+    /// Create a cluster: its CA, its sealing key and the directory of its first member.
+    #[command(after_help = "Example:\n  ha-supervisord init --cluster prod --host 10.0.0.1 --start")]
     Init {
         #[command(flatten)]
         dir: Dir,
-        /// Number of the first member.
+        /// Id of the first member.
         #[arg(long, default_value_t = 1)]
         id: u64,
-        /// Name of the cluster, for people.
+        /// Name of the cluster.
         #[arg(long)]
         cluster: String,
         #[command(flatten)]
         addrs: Addrs,
+        /// Also enable and start the systemd service.
+        #[arg(long)]
+        start: bool,
     },
-    /// Make the bundle from which a further member joins. Run it where `init` was run.
-    #[command(after_help = "Example:\n  ha-supervisord invite --id 2 --host 10.0.0.2 --out m2.bundle")]
+    /// Create the bundle that a new member needs to join. Run it where `init` was run.
+    #[command(
+        after_help = "Example:\n  ha-supervisord invite --id 2 --host 10.0.0.2 | ssh sup-2 ha-supervisord join --start\n  ha-supervisord invite --id 2 --host 10.0.0.2 --out m2.bundle"
+    )]
     Invite {
         #[command(flatten)]
         dir: Dir,
-        /// Number of the new member; a number is never used twice.
+        /// Id of the new member; ids cannot be reused.
         #[arg(long)]
         id: u64,
         #[command(flatten)]
         addrs: Addrs,
-        /// The bundle to write. It holds keys: move it by a safe way and delete it afterwards.
+        /// File to write (default: standard output). It contains keys: copy it securely and delete it afterwards.
         #[arg(long)]
-        out: PathBuf,
+        out: Option<PathBuf>,
     },
-    /// Make the directory of a further member from its bundle.
-    #[command(after_help = "Example:\n  ha-supervisord join --bundle m2.bundle")]
+    /// Set up a new member from its bundle.
+    #[command(after_help = "Example:\n  ha-supervisord join --bundle m2.bundle --start")]
     Join {
         #[command(flatten)]
         dir: Dir,
-        /// The bundle that `invite` wrote.
+        /// The bundle that `invite` wrote (default: standard input).
         #[arg(long)]
-        bundle: PathBuf,
+        bundle: Option<PathBuf>,
+        /// Also start the systemd service and add this member to the cluster; it votes once it has caught up.
+        #[arg(long)]
+        start: bool,
     },
     /// Check a member's directory without starting anything.
     Check {
@@ -80,7 +87,7 @@ enum Verb {
         #[command(flatten)]
         dir: Dir,
     },
-    /// Tokens for programs that use the API of this member.
+    /// Manage tokens for this member's API.
     #[command(subcommand)]
     Token(TokenVerb),
     /// Post failovers and problems to a chat or another HTTP receiver. Set it on every member.
@@ -109,15 +116,15 @@ enum WebhookVerb {
 
 #[derive(Subcommand)]
 enum TokenVerb {
-    /// Make a token, print it once, and keep only its hash.
+    /// Create a token and print it once; only its hash is stored.
     #[command(after_help = "Example:\n  ha-supervisord token create --name prometheus --role reader")]
     Create {
         #[command(flatten)]
         dir: Dir,
-        /// Its name in the log.
+        /// Name shown in the event log.
         #[arg(long)]
         name: String,
-        /// What it may do.
+        /// Permissions.
         #[arg(long, value_enum)]
         role: RoleName,
     },
@@ -152,7 +159,7 @@ struct Addrs {
     /// host:port for heartbeats (UDP).
     #[arg(long, required_unless_present = "host")]
     heartbeat_addr: Option<String>,
-    /// The failure domain that the member stands in (a site, a room, a rack).
+    /// The member's failure domain (a site, a room, a rack).
     #[arg(long, default_value = "default")]
     domain: String,
 }
@@ -184,38 +191,16 @@ fn main() -> ExitCode {
 
 fn carry_out(verb: Verb) -> Result<()> {
     match verb {
-        Verb::Init { dir, id, cluster, addrs } => {
-            let home = Home::new(dir.dir);
+        Verb::Init { dir, id, cluster, addrs, start } => {
+            let home = new_home(dir, start)?;
             let config = init::init(&home, MemberId(id), &cluster, addrs.into(), Timestamp::now())?;
-            say(&after_init(&home, &config))
+            if start {
+                service::start(None)?;
+            }
+            say(&after_init(&home, &config, start))
         }
-        Verb::Invite { dir, id, addrs, out } => {
-            let addresses = Addresses::from(addrs);
-            let add = format!(
-                "hactl member add {id} --member-addr {} --api-addr {}",
-                addresses.member, addresses.api
-            );
-            let home = Home::new(dir.dir);
-            init::invite(&home, MemberId(id), addresses, &out, Timestamp::now())?;
-            let new = if home == Home::new(SERVICE_DIR) { home } else { Home::new("DIR") };
-            let (out, dir, start) = (out.display(), new.dir().display(), start_command(&new));
-            say(&format!(
-                "Wrote {out}; it holds keys. On the new member:\n  ha-supervisord join --dir {dir} --bundle {out}\n  \
-                 {start}\nthen, here:\n  {add}\n"
-            ))
-        }
-        Verb::Join { dir, bundle } => {
-            let home = Home::new(dir.dir);
-            let config = init::join(&home, &bundle)?;
-            say(&format!(
-                "Made {} for member {} of {}. Delete {}; then:\n  {}\n",
-                home.dir().display(),
-                config.member.id,
-                config.cluster.name,
-                bundle.display(),
-                start_command(&home)
-            ))
-        }
+        Verb::Invite { dir, id, addrs, out } => invite(&Home::new(dir.dir), MemberId(id), addrs.into(), out),
+        Verb::Join { dir, bundle, start } => join(&new_home(dir, start)?, bundle.as_deref(), start),
         Verb::Check { dir } => check(&Home::new(dir.dir)),
         Verb::Webhook { dir, verb } => manage_webhook(&Home::new(dir.dir), verb),
         Verb::Completion { shell } => {
@@ -224,22 +209,85 @@ fn carry_out(verb: Verb) -> Result<()> {
             say(&String::from_utf8_lossy(&script))
         }
         Verb::Man { dir } => clap_mangen::generate_to(Cli::command(), &dir)
-            .with_context(|| format!("write manual pages into {}", dir.display())),
+            .with_context(|| format!("cannot write manual pages into {}", dir.display())),
         Verb::Run { dir } => run(&Home::new(dir.dir)),
         Verb::Token(TokenVerb::Create { dir, name, role }) => {
             let role = match role {
                 RoleName::Reader => Role::Reader,
                 RoleName::Operator => Role::Operator,
             };
-            let now = Wall(u64::try_from(Timestamp::now().as_millisecond()).context("read the clock")?);
+            let now =
+                Wall(u64::try_from(Timestamp::now().as_millisecond()).context("cannot read the clock")?);
             let path = Home::new(dir.dir).tokens();
             let (token, entry) = create_token(&path, &name, role, now)?;
             say(&format!(
-                "{}\n\nThis is the only time that it is shown. It works at this member at once; for the others append \
+                "{}\n\nThe token is shown only once. This member accepts it immediately. For the other members, append this \
                  to their tokens.toml:\n\n{entry}",
                 *token
             ))
         }
+    }
+}
+
+fn new_home(dir: Dir, start: bool) -> Result<Home> {
+    let home = Home::new(dir.dir);
+    ensure!(
+        !start || service::is_service(&home),
+        "the service runs in {SERVICE_DIR}; leave out --dir or --start"
+    );
+    Ok(home)
+}
+
+fn invite(home: &Home, id: MemberId, addresses: Addresses, out: Option<PathBuf>) -> Result<()> {
+    let Some(out) = out else {
+        let mut out = std::io::stdout();
+        ensure!(
+            !out.is_terminal(),
+            "the bundle contains keys; pipe it to `ssh HOST ha-supervisord join --start`, or give --out FILE"
+        );
+        let failed =
+            |source| files::FileError::Io { doing: "write to", path: "standard output".into(), source };
+        return Ok(init::invite_with(home, id, addresses, Timestamp::now(), |text| {
+            out.write_all(text).map_err(failed)
+        })?);
+    };
+    let file = out.display();
+    let next = match service::is_service(home) {
+        true => format!("ha-supervisord join --bundle {file} --start"),
+        false => format!(
+            "ha-supervisord join --dir DIR --bundle {file}\n  ha-supervisord run --dir DIR\nThen, here:\n  {}",
+            service::member_add(id.0, &addresses.member, &addresses.api)
+        ),
+    };
+    init::invite(home, id, addresses, &out, Timestamp::now())?;
+    say(&format!("Wrote {file}; it contains keys. Copy it to the new member and run there:\n  {next}\n"))
+}
+
+fn join(home: &Home, bundle: Option<&Path>, start: bool) -> Result<()> {
+    let Config { member, cluster, .. } = match bundle {
+        Some(bundle) => init::join(home, bundle)?,
+        None => {
+            let (input, mut text) = (std::io::stdin(), Zeroizing::new(String::new()));
+            if !input.is_terminal() {
+                input
+                    .take(files::FILE_BYTES_MAX)
+                    .read_to_string(&mut text)
+                    .context("cannot read standard input")?;
+            }
+            ensure!(
+                !text.is_empty(),
+                "no bundle on standard input; pipe `ha-supervisord invite` into this command, or give --bundle FILE"
+            );
+            init::join_from(home, "standard input", &text)?
+        }
+    };
+    let delete = bundle.map(|file| format!(" Delete {} and its copies.", file.display())).unwrap_or_default();
+    say(&format!("Created member {} of {} in {}.{delete}\n", member.id, cluster.name, home.dir().display()))?;
+    let add = service::member_add(member.id, &member.member_addr, &member.api_addr);
+    let add = format!("{add} --context {} --wait=2m", home.hactl().display());
+    match start {
+        true => Ok(service::start(Some(&add))?),
+        false => say(&format!("Next:\n  {}\n  {add}\n", start_command(home))),
     }
 }
 
@@ -251,7 +299,7 @@ fn manage_webhook(home: &Home, verb: WebhookVerb) -> Result<()> {
                 say("Paste the webhook's URL and press Enter:\n")?;
             }
             let (mut url, mut input) = (String::new(), std::io::stdin().lock().take(webhook::URL_BYTES_MAX));
-            input.read_line(&mut url).context("read the URL from standard input")?;
+            input.read_line(&mut url).context("cannot read the URL from standard input")?;
             webhook::set(home, &url)?;
             say(
                 "Webhook set. Try it with `ha-supervisord webhook test`, and set it on the other members too.\n",
@@ -311,7 +359,7 @@ fn load(home: &Home) -> Result<Config> {
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime> {
-    tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the async runtime")
+    tokio::runtime::Builder::new_multi_thread().enable_all().build().context("cannot start the async runtime")
 }
 
 fn run(home: &Home) -> Result<()> {
@@ -324,8 +372,8 @@ fn run(home: &Home) -> Result<()> {
     }
     runtime()?.block_on(async {
         let (stopper, stop) = watch::channel(false);
-        let mut terminate = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
-        let mut interrupt = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
+        let mut terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
+        let mut interrupt = signal(SignalKind::interrupt()).context("cannot handle SIGINT")?;
         let signals = async {
             tokio::select! {
                 _ = terminate.recv() => {}
@@ -342,28 +390,36 @@ fn run(home: &Home) -> Result<()> {
 }
 
 fn start_command(home: &Home) -> String {
-    match *home == Home::new(SERVICE_DIR) {
-        true => "systemctl enable --now ha-supervisord".to_owned(),
+    match service::is_service(home) {
+        true => service::START.to_owned(),
         false => format!("ha-supervisord run --dir {}", home.dir().display()),
     }
 }
 
-fn after_init(home: &Home, config: &Config) -> String {
-    let (dir, start) = (home.dir().display(), start_command(home));
+fn after_init(home: &Home, config: &Config, started: bool) -> String {
+    let dir = home.dir().display();
+    let start = if started { String::new() } else { format!("  {}\n", start_command(home)) };
+    let invite = match service::is_service(home) {
+        true => {
+            "ha-supervisord invite --id 2 --host ADDRESS | ssh ADDRESS ha-supervisord join --start".to_owned()
+        }
+        false => format!(
+            "export HACTL_CONFIG={}\n  ha-supervisord invite --dir {dir} --id 2 --host ADDRESS --out m2.bundle",
+            home.hactl().display()
+        ),
+    };
     format!(
-        "Made cluster {} and member {} in {dir}.\n\
-         Keep a copy of {} offline: whoever has it can create members and operators.\n\n\
-         Next:\n  {start}\n  export HACTL_CONFIG={}\n  hactl status\n  \
-         ha-supervisord invite --dir {dir} --id 2 --host ADDRESS --out m2.bundle    (for each further member; 3 or 5 in all)\n",
+        "Created cluster {} with member {} in {dir}.\n\
+         Keep an offline copy of {}. Anyone who has it can create members and operators.\n\n\
+         Next, grow the cluster to 3 or 5 members:\n{start}  {invite}\n",
         config.cluster.name,
         config.member.id,
         home.ca_key().display(),
-        home.hactl().display(),
     )
 }
 
 fn say(text: &str) -> Result<()> {
-    std::io::stdout().write_all(text.as_bytes()).context("write to standard output")
+    std::io::stdout().write_all(text.as_bytes()).context("cannot write to standard output")
 }
 
 #[cfg(test)]

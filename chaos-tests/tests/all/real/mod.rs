@@ -7,6 +7,7 @@ mod bmc;
 mod demo;
 mod hot_spare;
 mod ipmi_sim;
+mod join;
 mod rack;
 mod readiness;
 
