@@ -56,7 +56,7 @@ class Machine:
     def __init__(self, work, name, address):
         self.name, self.address, self.work, self.log = name, address, work, work / f"{name}.log"
         self.dir, self.root = RUN / name, RUN / name / "root"
-        self.process, self.exports, self.is_hung = None, "", False
+        self.process, self.is_hung = None, False
         self.power = threading.RLock()
         # Without a systemd outside, each container needs a cgroup made for it.
         self.cgroups = [own / f"ha-test-{os.stat('/proc/self/ns/pid').st_ino}-{name}" for own in own_cgroups()]
@@ -112,7 +112,7 @@ class Machine:
     def attempt(self, script, stdin=""):
         pid = until(f"{self.name} runs (see {self.log})", self.init, 30)
         env = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin", "HOME": "/root", "DEBIAN_FRONTEND": "noninteractive"}
-        command = ["nsenter", "--target", pid, "--mount", "--uts", "--ipc", "--pid", "bash", "-ec", f"cd\n{self.exports}{script}"]
+        command = ["nsenter", "--target", pid, "--mount", "--uts", "--ipc", "--pid", "bash", "-ec", f"cd\n{script}"]
         return subprocess.run(command, env=env, input=stdin, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                               timeout=300, start_new_session=True)
 
@@ -124,8 +124,6 @@ class Machine:
         ended = self.attempt(script, stdin)
         print(ended.stdout, end="")
         assert ended.returncode == 0, f"exit code {ended.returncode}; the journal is in {self.log}"
-        if script.startswith("export "):
-            self.exports += script + "\n"
         return ended.stdout
 
 

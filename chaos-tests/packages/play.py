@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import threading
+import uuid
 from pathlib import Path
 
 from machines import PASSWORD, RUN, Bmc, sh, site, until
@@ -15,7 +16,8 @@ MEMBERS = {"sup-1": "10.0.0.1", "sup-2": "10.0.0.2", "sup-3": "10.0.0.3"}
 SERVERS = {"db-1": "10.0.1.11", "db-2": "10.0.1.12", "spare-1": "10.0.1.13"}
 GROUPS = {"members": MEMBERS, "servers": SERVERS}
 # ipmi_sim lacks cipher suite 17, so we do what the guide says to do with such a BMC.
-OLD_BMC = {"-C 17": "-C 3", "cipher_suite = 17": "cipher_suite = 3"}
+OLD_BMC = "--cipher-suite 3"
+COMMANDS_MAX, WORDS_MAX = 25, 1500
 notices = []
 
 
@@ -32,23 +34,37 @@ def section(page, title):
     return Path("docs", page).read_text().split(f"\n## {title}\n")[1].split("\n## ")[0]
 
 
-def play(text, typed="", on=None):
-    """Runs each `PROMPT# command` of the console blocks; a toml block is the inventory. Returns each command's output."""
-    outputs = []
-    for kind, block in re.findall(r"^```(console|toml)\n(.*?)^```", text, re.M | re.S):
-        for old, new in OLD_BMC.items():
-            block = block.replace(old, new)
-        if kind == "toml":
-            block = re.sub(r"<key of (.*?)>", lambda it: (hosts[it[1]].root / "etc/ha-agent/key").read_text().strip(), block)
-            block = re.sub(r"<GUID of (.*?)>", lambda it: bmcs[it[1]].guid, block)
-            (first.root / "root/inventory.toml").write_text(block.replace("<password>", PASSWORD))
-            continue
-        # There is no terminal at which to confirm.
-        block = re.sub(r"evacuate (\S+)", r"\g<0> --yes \1", block)
+def commands(text, on=None):
+    """Each `PROMPT# command` of the console blocks, once for each machine that it runs on."""
+    for block in re.findall(r"^```console\n(.*?)^```", text, re.M | re.S):
         _, *parts = re.split(r"^([a-z0-9-]*)# ", block, flags=re.M)
         for prompt, command in zip(parts[::2], parts[1::2]):
-            names = GROUPS.get(prompt, [prompt or on])
-            outputs.append("".join(hosts[name].run(command.strip(), typed + "\n") for name in names))
+            yield from ((name, command.strip()) for name in GROUPS.get(prompt, [prompt or on]))
+
+
+def count(text):
+    """Each side of a pipe or a list counts, and each substitution. A loop would hide commands."""
+    lines = [command.replace("\\\n", "") for _, command in commands(text)]
+    assert not any(re.search(r"\b(do|xargs)\b", line) for line in lines)
+    return sum(len(re.split(r"[&|;\n]+|[$<]\(|`", line)) for line in lines)
+
+
+def printed_join(name, output):
+    return re.search(rf"ha-agent join {name} .*", output)[0]
+
+
+def play(text, typed="", on=None):
+    """Runs the commands of a text. Returns each one's output."""
+    outputs = []
+    for name, command in commands(text, on):
+        if command == "ha-agent join ...":
+            command = printed_join(name, "".join(outputs))
+        if command == "hactl spare list --watch":
+            command = f"exec 3< <(exec timeout 120 {command} 2>&1); grep -m1 '^spare-1  *[a-z]*  *off ' <&3; kill $!"
+        command = command.replace("node add", f"node add {OLD_BMC}")
+        # There is no terminal at which to confirm.
+        command = re.sub(r"evacuate (\S+)", r"\g<0> --yes \1", command)
+        outputs.append(hosts[name].run(command, typed + "\n"))
     assert outputs, "this text has no commands"
     return outputs
 
@@ -63,11 +79,47 @@ def all_members_are_up():
 
 
 def the_guide_leads_to_an_armed_cluster():
-    guide = Path("docs/getting-started.md").read_text().split("\n## Day by day")[0]
-    print(f"the guide has {len(play(guide, PASSWORD))} command lines and {len(guide.split())} words")
-    assert len(guide.split()) <= 1500
+    guide = Path("docs/getting-started.md").read_text()
+    setup = guide.split("\n## Rehearse")[0]
+    print(f"to an armed cluster: {count(setup)} commands, {len(setup.split())} words; the whole page: {len(guide.split())} words")
+    assert count("```console\nmembers# a && b \\\n --c\nsup-1# d | e; f\n```") == 9
+    assert count(setup) <= COMMANDS_MAX and len(guide.split()) <= WORDS_MAX and OLD_BMC in setup
+    for name, bmc in bmcs.items():
+        # A container has no firmware of its own.
+        hosts[name].run("mount -t tmpfs none /sys/class; mkdir -p /sys/class/dmi/id\n"
+                        f"echo {uuid.UUID(bytes_le=bytes.fromhex(bmc.guid))} > /sys/class/dmi/id/product_uuid")
+    said = "".join(play(setup, PASSWORD))
+    assert said.count("UUID matches") == said.count("3 of 3 members receive") == 3 and "warning:" not in said
+    for name in MEMBERS:
+        assert [it["voter"] for it in json.loads(hosts[name].run("hactl member list -o json"))["members"]] == [True] * 3
     all_members_are_up()
     assert "\nha_armed 1" in scrape()
+
+
+def a_key_is_replaced_and_no_journal_has_a_secret():
+    server, join = hosts["db-1"], printed_join("db-1", hosts["sup-3"].run("hactl node join-code db-1"))
+    assert "maintenance" in server.run(f"! {join}")
+    first.run("hactl node maintenance on db-1 --reason 'new key'")
+    assert "already used" in server.run(f"{join}; ! {join}")
+    first.run("hactl node maintenance off db-1")
+    assert server.run("stat -c %U:%a /etc/ha-agent/*").split() == ["root:644", "root:600"]
+    secrets = PASSWORD, join.split()[-1], (server.root / "etc/ha-agent/key").read_text()
+    for name in [*MEMBERS, "db-1"]:
+        journal = hosts[name].attempt("journalctl").stdout
+        assert "heartbeat" in journal and not any(secret in journal for secret in secrets)
+
+
+def an_old_bmc_is_refused_with_the_option_that_helps():
+    assert OLD_BMC in first.run("! hactl node add db-9 --address 10.0.1.11 --bmc 10.0.9.11 --user ha", PASSWORD)
+
+
+def the_example_inventory_is_valid():
+    guids = "".join(f"s/<GUID of {name}>/{str(uuid.UUID(bmc.guid)).upper()}/;" for name, bmc in bmcs.items())
+    first.run(f"sed '{guids}' /usr/share/ha-supervisor/inventory.toml | hactl apply -f - --dry-run --force")
+
+
+def the_rehearsal_moves_an_instance_and_back():
+    play(section("getting-started.md", "Rehearse a failover"))
 
 
 def monitoring_is_set_up():
@@ -175,12 +227,16 @@ with site(Path(sys.argv[1]), MEMBERS | SERVERS) as hosts:
     try:
         for step in [
             the_guide_leads_to_an_armed_cluster,
+            a_key_is_replaced_and_no_journal_has_a_secret,
+            the_example_inventory_is_valid,
+            the_rehearsal_moves_an_instance_and_back,
             monitoring_is_set_up,
             a_dead_server_is_replaced_and_reported,
             a_dead_member_and_a_dead_bmc_are_reported,
             the_storage_daemon_runs_with_its_example,
             an_upgrade_with_renewed_certificates_moves_nothing,
             removal_keeps_data_and_endangers_no_server,
+            an_old_bmc_is_refused_with_the_option_that_helps,
         ]:
             print(f"\n=== {step.__name__.replace('_', ' ')}")
             step()

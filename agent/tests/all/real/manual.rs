@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::{Command, Output};
 
-const GUIDE: &str = include_str!("../../../../docs/getting-started.md");
+const EXAMPLE: &str = include_str!("../../../systemd/agent.toml");
 const WATCHDOG: &str = include_str!("../../../../docs/drivers/watchdog.md");
 const UNIT: &str = include_str!("../../../systemd/ha-agent.service");
 
@@ -11,22 +11,20 @@ fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
     text.split_once(start).unwrap().1.split_once(end).unwrap().0
 }
 
-/// Checks the file that the guide writes for the unit, plus `more`, with the key where systemd puts it.
+/// Checks the package's example, plus `more`, with the key where systemd puts it.
 fn check(more: &str) -> Output {
-    let config = between(GUIDE, &format!("{} <<EOF\n", between(UNIT, "run --config ", "\n")), "EOF");
-    let config = &*config.replace("$(hostname -s)", "db-1");
     let (credential, source) = between(UNIT, "\nLoadCredential=", "\n").split_once(':').unwrap();
-    assert!(config.contains(source), "{config}");
+    assert!(EXAMPLE.contains(source));
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join(credential), "ab".repeat(32)).unwrap();
-    fs::write(folder.path().join("agent.toml"), [config, more].concat()).unwrap();
+    fs::write(folder.path().join("agent.toml"), [EXAMPLE, more].concat()).unwrap();
     let mut agent = Command::new(env!("CARGO_BIN_EXE_ha-agent"));
     agent.current_dir(&folder).env("CREDENTIALS_DIRECTORY", folder.path());
     agent.args(["check", "--config", "agent.toml"]).output().unwrap()
 }
 
 #[test]
-fn the_guides_configuration_fits_the_unit() {
+fn the_example_configuration_fits_the_unit() {
     let output = check("");
     assert!(output.status.success(), "{output:?}");
 }
