@@ -31,6 +31,7 @@ pub(crate) use stock::{providers, spares};
 
 use jiff::tz::TimeZone;
 use layout::table;
+use policies::plural::counted;
 use policies::{Checked, Finding, Wall};
 use supervisor::time;
 
@@ -54,14 +55,6 @@ enum Tone {
     Bad,
     Careful,
     Strong,
-}
-
-/// `1 node`, `2 nodes`.
-fn counted(count: impl std::fmt::Display, noun: &str) -> String {
-    match count.to_string().as_str() {
-        "1" => format!("1 {noun}"),
-        count => format!("{count} {noun}s"),
-    }
 }
 
 impl Screen {
