@@ -167,6 +167,15 @@ impl<K: Ord + Clone, V: Record> Extend<(K, V)> for Records<K, V> {
     }
 }
 
+impl<K: Ord + Clone, V: Record> FromIterator<(K, V)> for Records<K, V> {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(all: I) -> Self {
+        let mut records = Records::default();
+        records.extend(all);
+        records.settle();
+        records
+    }
+}
+
 impl<K: Serialize, V: Serialize> Serialize for Records<K, V> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.0.all.serialize(serializer)
@@ -177,10 +186,7 @@ impl<'de, K: Ord + Clone + Deserialize<'de>, V: Record + Deserialize<'de>> Deser
     for Records<K, V>
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut records = Records::default();
-        records.extend(BTreeMap::<K, V>::deserialize(deserializer)?);
-        records.settle();
-        Ok(records)
+        BTreeMap::<K, V>::deserialize(deserializer).map(Records::from_iter)
     }
 }
 

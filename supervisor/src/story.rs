@@ -129,6 +129,7 @@ fn view(plan: PlanId) -> View {
     let doubting = MemberView { doubt, ..member(4200) };
     let missing = vec!["close port sw1/1 of n1".to_owned()];
     View {
+        differences: 0,
         member: MemberId(1),
         at: NOW,
         leads: Some(LeaderEpoch(4)),

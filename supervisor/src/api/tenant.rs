@@ -199,6 +199,7 @@ fn part_of_view(view: &View, own: &ClusterState) -> View {
         })
     };
     View {
+        differences: 0,
         member: view.member,
         at: view.at,
         leads: view.leads,

@@ -118,7 +118,10 @@ pub(super) fn everything() -> String {
     metrics.phase_seconds.with_label_values(&["fencing"]).observe(1.0);
     metrics.health.certificates(&[Validity { name: "ca", from: Wall(0), until: Wall(0) }]);
     let (mut calm, failing) = (calm().state, mid_failover().state);
-    state.nodes.insert("n2".parse().unwrap(), calm.nodes.pop_first().unwrap().1);
+    state.nodes.insert(
+        "n2".parse().unwrap(),
+        calm.nodes.iter().next().map(|(name, record)| (name.clone(), record.clone())).unwrap().1,
+    );
     (state.instances, state.plans) = (calm.instances, failing.plans);
     state.plans.values_mut().for_each(|plan| plan.phase = Phase::Done);
     text(&metrics, &state)
