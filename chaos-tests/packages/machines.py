@@ -124,6 +124,9 @@ class Machine:
         ended = self.attempt(script, stdin)
         print(ended.stdout, end="")
         assert ended.returncode == 0, f"exit code {ended.returncode}; the journal is in {self.log}"
+        if script == "poweroff":
+            # Its address is on the shared `lo`, which would go on answering probes.
+            sh(f"nft add element ip site dead {{ {self.address} }}")
         return ended.stdout
 
 

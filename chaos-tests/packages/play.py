@@ -90,6 +90,7 @@ def the_guide_leads_to_an_armed_cluster():
                         f"echo {uuid.UUID(bytes_le=bytes.fromhex(bmc.guid))} > /sys/class/dmi/id/product_uuid")
     said = "".join(play(setup, PASSWORD))
     assert said.count("UUID matches") == said.count("3 of 3 members receive") == 3 and "warning:" not in said
+    assert "sent a shutdown notice" in sh(f"journalctl --root {hosts['spare-1'].root}")
     for name in MEMBERS:
         assert [it["voter"] for it in json.loads(hosts[name].run("hactl member list -o json"))["members"]] == [True] * 3
     all_members_are_up()
@@ -197,6 +198,7 @@ def an_upgrade_with_renewed_certificates_moves_nothing():
         hosts[name].run(f"apt-get install -y ./next/{package}_*.deb")
         assert hosts[name].run(show) != before
         all_members_are_up()
+    assert "without a shutdown notice" in hosts["db-1"].run("journalctl -u ha-agent -g notice | tail -1")
     until("all hear the agent", lambda: scrape().count('ha_agent_silent{node="db-1"} 0') == 3)
     assert facts("ha_(?:instance_info|failover_start|armed)") == placed and not facts("ha_certificate_expiry") & dates
     assert scrape().count('ha_failover_total{result="done"} 0') == 3, "a restart counted old failovers"

@@ -63,8 +63,12 @@ impl Session {
             }
             added.join = Some(join?);
         }
+        let next = match add.instance {
+            Some(_) => String::new(),
+            None => format!("\nThen shut {name} down. Once it is off, run `hactl spare drill {name}`.\n"),
+        };
         self.print(&added, |Added { described, join }| {
-            let join = join.as_ref().map(|join| self.render_join(join)).unwrap_or_default();
+            let join = join.as_ref().map(|join| self.render_join(join) + &next).unwrap_or_default();
             render::described(described, &self.printer.screen()) + &join
         })
     }
