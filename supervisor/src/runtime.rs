@@ -397,7 +397,7 @@ impl<O: Outside> Loop<O> {
                 self.metrics.applied(&proposal, self.engine.state());
             }
             StoreEvent::Installed(state) => {
-                self.feed(Input::Installed(Box::new(Arc::unwrap_or_clone(state))))
+                self.feed(Input::Installed(Box::new(Arc::unwrap_or_clone(state))));
             }
             StoreEvent::Leader { term_leader: leader, me: _ } => {
                 tracing::info!(?leader, "leadership changed");

@@ -7,6 +7,7 @@
 
 use super::notes::Acked;
 use crate::rack::{Journal, Report};
+use policies::records::Records;
 use policies::{
     Armed, ClusterState, InstanceId, InstanceRecord, LogIndex, MemberId, NodeId, NodeRecord, Plan, PolicyId,
     PolicyRecord, Proposal,
@@ -52,8 +53,8 @@ pub(super) struct Log {
 pub(super) struct Memory {
     /// Up to this entry of the log.
     pub(super) applied: LogIndex,
-    pub(super) nodes: BTreeMap<NodeId, NodeRecord>,
-    pub(super) instances: BTreeMap<InstanceId, InstanceRecord>,
+    pub(super) nodes: Records<NodeId, NodeRecord>,
+    pub(super) instances: Records<InstanceId, InstanceRecord>,
     /// Oldest first.
     pub(super) plans: Vec<Plan>,
     /// Policies and their versions.

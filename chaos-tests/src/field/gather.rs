@@ -80,13 +80,13 @@ async fn memories(scene: &Scene<'_>) -> Result<BTreeMap<MemberId, Memory>, DemoE
 async fn memory(scene: &Scene<'_>, member: MemberId) -> Result<Memory, DemoError> {
     let before = applied(scene, member).await?;
     let nodes: Vec<NodeLine> = get(scene, member, "/v1/nodes").await?;
-    let mut records = BTreeMap::new();
+    let mut records = policies::records::Records::default();
     for name in nodes.into_iter().map(|line| line.name) {
         let detail: NodeDetail = get(scene, member, &format!("/v1/nodes/{name}")).await?;
         records.insert(name, detail.record);
     }
     let lines: Vec<InstanceLine> = get(scene, member, "/v1/instances").await?;
-    let mut instances = BTreeMap::new();
+    let mut instances = policies::records::Records::default();
     for name in lines.into_iter().map(|line| line.name) {
         let detail: InstanceDetail = get(scene, member, &format!("/v1/instances/{name}")).await?;
         instances.insert(name, detail.record);

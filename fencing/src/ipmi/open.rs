@@ -76,7 +76,7 @@ pub(super) async fn open(
     if proof != check {
         return Err(not_admitted(
             FenceFault::Login,
-            "the session keys do not match; check that `k_g` matches the BMC's K_g",
+            "the session keys do not match; clear the encryption key (K_g) on the BMC",
         ));
     }
     let mut live = Live::new(line, session);

@@ -117,7 +117,7 @@ pub(super) fn everything() -> String {
     metrics.cut_again.with_label_values(&["n1"]).inc();
     metrics.phase_seconds.with_label_values(&["fencing"]).observe(1.0);
     metrics.health.certificates(&[Validity { name: "ca", from: Wall(0), until: Wall(0) }]);
-    let (mut calm, failing) = (calm().state, mid_failover().state);
+    let (calm, failing) = (calm().state, mid_failover().state);
     state.nodes.insert(
         "n2".parse().unwrap(),
         calm.nodes.iter().next().map(|(name, record)| (name.clone(), record.clone())).unwrap().1,

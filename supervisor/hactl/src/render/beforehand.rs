@@ -17,7 +17,7 @@ pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -
     }
     let mut text = match new {
         true => format!("Policy {name} would be created.\n"),
-        false => format!("Policy {name} at version {version} protects {}.\n", counted(instances, "instance")),
+        false => format!("Policy {name} at version {version} protects {}.\n", counted(*instances, "instance")),
     };
     let mut part = |title: &str, lines: Vec<String>| {
         if !lines.is_empty() {
@@ -84,8 +84,8 @@ fn loss_told(loss: &LossTold, screen: &Screen) -> String {
     let LossTold { covered, of, held } = loss;
     match held {
         Some(held) => screen.tint(Tone::Bad, &format!("no, automatic fencing would stop ({held})")),
-        None if covered == of => screen.tint(Tone::Good, &format!("yes ({})", counted(of, "instance"))),
-        None => screen.tint(Tone::Bad, &format!("{covered} of {}", counted(of, "instance"))),
+        None if covered == of => screen.tint(Tone::Good, &format!("yes ({})", counted(*of, "instance"))),
+        None => screen.tint(Tone::Bad, &format!("{covered} of {}", counted(*of, "instance"))),
     }
 }
 
