@@ -7,14 +7,11 @@ use crate::plan::*;
 use crate::policy::STRIKES_KEPT_MAX;
 use crate::state::*;
 use std::collections::BTreeSet;
-use vocabulary::plural::counted;
 use vocabulary::words::*;
-use vocabulary::{Action, Capabilities, Outcome};
+use vocabulary::{Action, Capabilities};
 
 /// Objects that the event of a forced order names; a whole inventory may be forced at once.
 const ABOUT_MAX: usize = 20;
-/// Tries of one step that a plan remembers; the others are only in the history. Bounds the snapshot.
-const TRIES_KEPT_MAX: usize = 40;
 /// Instances that one event names whose policy has become another. Bounds the event.
 const PROTECTION_TOLD_MAX: usize = 20;
 
@@ -179,20 +176,20 @@ impl ClusterState {
                 if *leader != newest {
                     return Err(Rejected::OldLeadership { given: *leader, newest });
                 }
-                self.lead(story, *leader, step)?;
+                self.lead(story, step)?;
             }
         }
         Ok(())
     }
 
-    fn lead(&mut self, story: &mut Story, leader: LeaderEpoch, step: &Step) -> Result<(), Rejected> {
+    fn lead(&mut self, story: &mut Story, step: &Step) -> Result<(), Rejected> {
         match step {
             Step::Raise { level } if *level > self.level => {
                 self.level = *level;
                 story.tell(&[], format!("cluster level raised to {level}: every member supports it"));
             }
             Step::Raise { .. } => {}
-            Step::Batch(steps) => self.batch(story, leader, steps)?,
+            Step::Batch(steps) => self.batch(story, steps)?,
             Step::Judge { node, verdict, evidence } => self.judge(story, node, verdict, evidence)?,
             Step::Withhold { node, why } => {
                 self.node_mut(node)?.withheld = Some(why.clone());
@@ -200,8 +197,14 @@ impl ClusterState {
             }
             Step::Begin(decision) => self.draft(story, decision)?,
             Step::Replace { plan, decision } => self.replace(story, *plan, decision)?,
-            Step::Intend { plan, action } => self.intend(story, leader, *plan, action)?,
-            Step::Keep { instance, action } => self.keep(story, leader, instance, action)?,
+            Step::Operate { owner, action } => self.operate(story, owner, action)?,
+            Step::Intend { .. }
+            | Step::Keep { .. }
+            | Step::CutAgain { .. }
+            | Step::Claim { .. }
+            | Step::Clean { .. } => {
+                self.lead(story, &self.respelled(step, story.at)?)?;
+            }
             Step::Resolve { token, outcome } => self.resolve(story, *token, outcome)?,
             Step::Place { plan, tried } => self.place(story, *plan, *tried)?,
             Step::Finish { plan, seen } => self.finish(story, *plan, seen)?,
@@ -223,7 +226,7 @@ impl ClusterState {
                 story.tell(&[], format!("the cluster is armed again: the disarm by {by} expired ({reason})"));
                 // Replicated state: every release must write the same bytes.
                 let reason = format!("the time is over for which {by} disarmed it ({reason})");
-                self.armed = Armed { armed: true, order: Order::new("the cluster", &reason, story.at) };
+                self.armed = Armed { armed: true, order: Order::own(&reason, story.at) };
             }
             Step::Lapse { node: Some(node) } => {
                 let record = self.node_mut(node)?;
@@ -247,10 +250,7 @@ impl ClusterState {
                 record.withheld = None;
                 story.tell(&[node_key(node)], format!("{node} is a spare again"));
             }
-            Step::CutAgain { node } => self.cut_again(story, leader, node)?,
-            Step::Drill { node, step } => self.drill_step(story, leader, node, step)?,
-            Step::Claim { node } => self.claim(story, leader, node)?,
-            Step::Clean { node } => self.clean(story, leader, node)?,
+            Step::Drill { node, step } => self.drill_step(story, node, step)?,
             Step::Discover { node, found } => self.discover(story, node, found)?,
             Step::Wired { node, level, device, wiring } => {
                 if let Some(news) = self.wired(node, *level, device, *wiring, story.at)? {
@@ -261,13 +261,13 @@ impl ClusterState {
         Ok(())
     }
 
-    fn batch(&mut self, story: &mut Story, leader: LeaderEpoch, steps: &[Step]) -> Result<(), Rejected> {
+    fn batch(&mut self, story: &mut Story, steps: &[Step]) -> Result<(), Rejected> {
         if steps.iter().any(|step| step.topic().is_none()) {
             let why = "one of its steps needs an entry of its own".to_owned();
             return Err(Rejected::BadValue { what: "the batch".to_owned(), why });
         }
         let mut next = self.clone();
-        steps.iter().try_for_each(|step| next.lead(story, leader, step))?;
+        steps.iter().try_for_each(|step| next.lead(story, step))?;
         *self = next;
         Ok(())
     }
@@ -324,7 +324,7 @@ impl ClusterState {
         self.check_in_flight(decision)
     }
 
-    fn check_in_flight(&self, decision: &Decision) -> Result<(), Rejected> {
+    pub(crate) fn check_in_flight(&self, decision: &Decision) -> Result<(), Rejected> {
         let (now, brakes) = (self.fences_in_flight(), &self.policy(&decision.policy.0)?.policy.brakes);
         at_a_time(now, brakes).map_err(|_| {
             let (what, max) = ("fences in progress".to_owned(), u64::from(brakes.fences_in_flight_max));
@@ -439,119 +439,9 @@ impl ClusterState {
         }
     }
 
-    fn intend(
-        &mut self,
-        story: &mut Story,
-        leader: LeaderEpoch,
-        id: PlanId,
-        action: &Action,
-    ) -> Result<(), Rejected> {
-        let plan = self.plans.get(&id).ok_or_else(|| not_there("failover", &id))?;
-        let not_a_step = || Rejected::NotAStep { plan: id, action: action.to_string() };
-        let next_phase = match plan.phase {
-            Phase::Reserved | Phase::Stopping | Phase::Fencing => {
-                let phase = self.cutting_phase(plan, action).ok_or_else(not_a_step)?;
-                // A drain becomes a fence only now.
-                if (plan.phase, phase) == (Phase::Stopping, Phase::Fencing) {
-                    self.check_in_flight(&plan.decision)?;
-                }
-                phase
-            }
-            Phase::Moving if self.move_actions(plan).contains(action) => Phase::Moving,
-            // Asked for once.
-            Phase::Moving if self.snapshot_actions(plan).contains(action) && !plan.tried(action) => {
-                Phase::Moving
-            }
-            Phase::Moving if self.may_start(plan, action) => {
-                if !self.move_actions(plan).iter().all(|action| plan.did(action)) {
-                    return Err(not_a_step());
-                }
-                Phase::Starting
-            }
-            Phase::Starting if self.may_start(plan, action) => Phase::Starting,
-            Phase::Moving | Phase::Starting => return Err(not_a_step()),
-            Phase::Done | Phase::Replaced | Phase::Cancelled => {
-                return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
-            }
-        };
-        if let Some(open) = plan.intents.iter().find(|i| i.action == *action && i.end.is_none()) {
-            return Err(Rejected::AlreadyIntended { action: action.to_string(), token: open.token });
-        }
-        let from = plan.decision.from.clone();
-        let plan = self.plan_mut(id)?;
-        forget_tries(plan, action);
-        plan.intents.push(Intent {
-            token: story.index,
-            leader,
-            at: story.at,
-            action: action.clone(),
-            end: None,
-        });
-        enter(plan, next_phase, story.at);
-        let keys = plan_keys(plan);
-        if next_phase == Phase::Fencing {
-            self.node_mut(&from)?.state = NodeState::Fencing { plan: id };
-        }
-        story.tell(&keys, format!("failover {id}: {action} ({})", story.index));
-        Ok(())
-    }
-
-    /// The phase that this step against the old node belongs to. Its system is asked once, and nothing else is done while it
-    /// shuts down; why it died is read once, and its kernel is interrupted once.
-    fn cutting_phase(&self, plan: &Plan, action: &Action) -> Option<Phase> {
-        let shutdown = self.shutdown_action(plan);
-        if shutdown.as_ref() == Some(action) {
-            return (!plan.tried(action)).then_some(Phase::Stopping);
-        }
-        if !shutdown.is_none_or(|shutdown| plan.ended(&shutdown)) {
-            return None;
-        }
-        let mut once = self.diagnose_action(plan).into_iter().chain(self.crash_dump_action(plan));
-        let fits = match once.any(|once| once == *action) {
-            true => !plan.tried(action),
-            false => self.fence_actions(plan).contains(action),
-        };
-        fits.then_some(Phase::Fencing)
-    }
-
-    fn resolve(&mut self, story: &mut Story, token: LogIndex, outcome: &Outcome) -> Result<(), Rejected> {
-        let at = story.at;
-        let (keys, what, intent) = self.intent_mut(token).ok_or_else(|| not_there("intent", &token))?;
-        if intent.end.is_some() {
-            return Err(Rejected::EndedAlready { token });
-        }
-        intent.end = Some((outcome.clone(), at));
-        let took = at.since(intent.at);
-        let done = if intent.is_unproven() { "requested, but cannot be verified" } else { "done" };
-        let end = intent.trouble().map_or_else(|| done.to_owned(), |trouble| format!("failed: {trouble}"));
-        story.tell(&keys, format!("{what}{} {end} ({token}, {took})", intent.action));
-        let action = intent.action.clone();
-        if let Some((record, backup, _)) = self.backup_intent(token).filter(|(_, backup, _)| backup.is_over())
-        {
-            let (name, kept, of) =
-                (&record.instance.name, backup.kept(), counted(backup.actions.len(), "volume"));
-            story.tell(&keys, format!("backup {} of {name} finished: {kept} of {of} saved", backup.id));
-        }
-        if let Action::Clean { node, .. } = action { self.cleaning_ended(story, &node) } else { Ok(()) }
-    }
-
-    /// The intent with this token, what it is about, and how its history begins.
-    fn intent_mut(&mut self, token: LogIndex) -> Option<(Vec<String>, String, &mut Intent)> {
-        let is_it = |intent: &&mut Intent| intent.token == token;
-        if let Some(id) = self.intent(token).map(|(plan, _)| plan.id) {
-            let plan = self.plans.get_mut(&id)?;
-            let keys = plan_keys(plan);
-            return Some((keys, format!("failover {id}: "), plan.intents.iter_mut().find(is_it)?));
-        }
-        let of_backup = self.backup_intent(token);
-        if let Some((name, id)) = of_backup.map(|(record, it, _)| (record.instance.name.clone(), it.id)) {
-            let backups = &mut self.instances.get_mut(&name)?.backups;
-            let mut intents = backups.iter_mut().flat_map(|backup| &mut backup.intents);
-            return Some((vec![instance_key(&name)], format!("backup {id}: "), intents.find(is_it)?));
-        }
-        let node = self.ordered_by_hand(token)?.intent.action.node().clone();
-        let mut intents = self.nodes.get_mut(&node)?.by_hand.iter_mut().map(|by_hand| &mut by_hand.intent);
-        Some((vec![node_key(&node)], String::new(), intents.find(is_it)?))
+    fn operate(&mut self, story: &mut Story, owner: &Owner, action: &Action) -> Result<(), Rejected> {
+        let admitted = self.admit(owner, action, story.at)?;
+        self.begin(story, action, admitted)
     }
 
     fn place(&mut self, story: &mut Story, id: PlanId, tried: Millis) -> Result<(), Rejected> {
@@ -635,16 +525,6 @@ impl ClusterState {
     }
     pub(crate) fn plan_mut(&mut self, plan: PlanId) -> Result<&mut Plan, Rejected> {
         self.plans.get_mut(&plan).ok_or_else(|| not_there("failover", &plan))
-    }
-}
-
-/// Keeps the first and the newest tries of a step: the first tells how long it has been tried, and an older end is
-/// drained before a newer one.
-fn forget_tries(plan: &mut Plan, action: &Action) {
-    let tries = plan.intents.iter().enumerate().filter(|(_, intent)| intent.action == *action);
-    let places: Vec<usize> = tries.map(|(place, _)| place).collect();
-    if let Some(place) = places.get(1).filter(|_| places.len() >= TRIES_KEPT_MAX) {
-        plan.intents.remove(*place);
     }
 }
 

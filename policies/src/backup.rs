@@ -1,4 +1,4 @@
-//! What operators order to be kept of an instance's volumes: the record, the order, and who may still carry it out. Part of
+//! What operators order to be kept of an instance's volumes: the order and its limits. Part of
 //! `apply`: total, deterministic, no clock.
 //!
 //! Why it exists: an order is one, its volumes are several, and each is kept by an effect of its own with an intent before it
@@ -7,10 +7,9 @@
 
 use crate::apply::{Story, instance_key, not_there};
 use crate::command::Rejected;
-use crate::plan::Intent;
 use crate::state::{Backup, ClusterState, InstanceRecord, Order};
 use vocabulary::words::*;
-use vocabulary::{Action, Effect, SnapshotName, Volume};
+use vocabulary::{Action, SnapshotName, Volume};
 
 /// Backups that an instance's record keeps. Lower: the ends of the last ones are only in the history. Higher: a larger
 /// state, with up to 64 volumes for each.
@@ -27,15 +26,6 @@ impl InstanceRecord {
 }
 
 impl ClusterState {
-    pub(crate) fn backup_intent(&self, token: LogIndex) -> Option<(&InstanceRecord, &Backup, &Intent)> {
-        self.instances.values().find_map(|record| {
-            let mut all =
-                record.backups.iter().flat_map(|it| it.intents.iter().map(move |intent| (it, intent)));
-            let (backup, intent) = all.find(|(_, intent)| intent.token == token)?;
-            Some((record, backup, intent))
-        })
-    }
-
     /// Takes the order, or refuses it at once: where a failover acts, and where the policy keeps no backups.
     pub(crate) fn back_up(
         &mut self,
@@ -89,36 +79,5 @@ impl ClusterState {
         record.backups.push(Backup { id, order: Order::new(by, reason, story.at), actions, intents: vec![] });
         record.backups.drain(..record.backups.len().saturating_sub(BACKUPS_KEPT_MAX));
         Ok(())
-    }
-
-    /// Records that a volume is about to be kept. Also while a failover runs: then it is not sent, and that is its end.
-    pub(crate) fn keep(
-        &mut self,
-        story: &mut Story,
-        leader: LeaderEpoch,
-        name: &InstanceId,
-        action: &Action,
-    ) -> Result<(), Rejected> {
-        let record = self.instances.get_mut(name).ok_or_else(|| not_there("instance", name))?;
-        let mut backups = record.backups.iter_mut();
-        let no_step = || not_there("backup with the step:", action);
-        let backup = backups.find(|it| it.actions.contains(action)).ok_or_else(no_step)?;
-        if let Some(known) = backup.intents.iter().find(|intent| intent.action == *action) {
-            return Err(Rejected::AlreadyIntended { action: action.to_string(), token: known.token });
-        }
-        let (token, at) = (story.index, story.at);
-        backup.intents.push(Intent { token, leader, at, action: action.clone(), end: None });
-        story.tell(&[instance_key(name)], format!("backup {}: {action} ({token})", backup.id));
-        Ok(())
-    }
-
-    /// Whether an effect of a backup that is about to be sent is still wanted: the instance is where it was, and no failover
-    /// is about it or its node.
-    pub(crate) fn wants_backup(&self, effect: &Effect) -> bool {
-        let Some((record, _, intent)) = self.backup_intent(effect.token) else { return false };
-        let (name, node) = (&record.instance.name, effect.action.node());
-        let stays = record.node == *node;
-        let moves = self.plan_of_instance(name).or_else(|| self.plan_of_node(node)).is_some();
-        intent.action == effect.action && intent.end.is_none() && stays && !moves
     }
 }

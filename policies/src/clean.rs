@@ -28,28 +28,12 @@ impl NodeRecord {
             | NodeState::Fencing { .. }
             | NodeState::Quarantined { .. } => None,
         };
-        let tries = self.by_hand.iter().filter(move |by_hand| Some(&by_hand.order) == release);
-        tries.map(|by_hand| &by_hand.intent).filter(|intent| matches!(intent.action, Action::Clean { .. }))
+        let tries = self.errands.iter().filter(move |errand| Some(&errand.order) == release);
+        tries.map(|errand| &errand.intent).filter(|intent| matches!(intent.action, Action::Clean { .. }))
     }
 }
 
 impl ClusterState {
-    /// A released node is about to be cleaned.
-    pub(crate) fn clean(
-        &mut self,
-        story: &mut Story,
-        leader: LeaderEpoch,
-        node: &NodeId,
-    ) -> Result<(), Rejected> {
-        let record = self.node_mut(node)?;
-        let (NodeState::Cleaning { order, .. }, Some(action)) = (&record.state, record.cleaner()) else {
-            return Err(wrong_state(record, "a released node managed by a cloud"));
-        };
-        let order = order.clone();
-        let text = format!("{action}, released by {} ({})", order.by, story.index);
-        record.begin(story, leader, order, action, text)
-    }
-
     /// A try has ended: where a person must act, the node goes back to where it was.
     pub(crate) fn cleaning_ended(&mut self, story: &mut Story, node: &NodeId) -> Result<(), Rejected> {
         let record = self.node_mut(node)?;

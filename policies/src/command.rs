@@ -175,7 +175,7 @@ pub enum Command {
     Release { node: NodeId, reason: String },
     /// Do something to a node by hand, once. The order is its own intent (R1): its log index is the token.
     ByHand { node: NodeId, hand: Hand, reason: String },
-    /// Keep what is on an instance's volumes now, each as a snapshot, once. The leader records an intent for each ([`Step::Keep`]).
+    /// Keep what is on an instance's volumes now, each as a snapshot, once. Each volume is an operation.
     Backup { instance: InstanceId, reason: String },
     /// Switch a free spare on, wait until it answers, and switch it off.
     Drill { node: NodeId, reason: String },
@@ -262,18 +262,12 @@ pub enum Step {
         /// The new choice; its `from` is the old plan's spare.
         decision: Box<Decision>,
     },
-    /// A step is about to be carried out (R1). Its log index is the token of the effect.
-    Intend {
-        plan: PlanId,
+    /// An operation is about to be carried out (R1). Its log index is the token of the effect.
+    Operate {
+        owner: Owner,
         action: Action,
     },
-    /// A volume is about to be kept for a backup (R1). Its log index is the token of the effect.
-    Keep {
-        /// Whose backup.
-        instance: InstanceId,
-        /// What exactly; the backup is named in it.
-        action: Action,
-    },
+    /// How an operation ended.
     Resolve {
         token: LogIndex,
         outcome: Outcome,
@@ -299,18 +293,6 @@ pub enum Step {
     Lapse {
         node: Option<NodeId>,
     },
-    /// A quarantined node is on, and about to be switched off. Its log index is the token of the effect.
-    CutAgain {
-        node: NodeId,
-    },
-    /// The cloud that owns a spare is about to keep it for us. Its log index is the token of the effect.
-    Claim {
-        node: NodeId,
-    },
-    /// The cloud that owns a released node is about to clean it. Its log index is the token of the effect.
-    Clean {
-        node: NodeId,
-    },
     /// A released node has drained, and was cleaned if it is a cloud's: it is a spare again.
     Cleaned {
         node: NodeId,
@@ -332,6 +314,34 @@ pub enum Step {
         device: Box<FenceDevice>,
         wiring: Wiring,
     },
+    // How level 1 writes `Operate` (`level.rs`).
+    Intend {
+        plan: PlanId,
+        action: Action,
+    },
+    Keep {
+        instance: InstanceId,
+        action: Action,
+    },
+    CutAgain {
+        node: NodeId,
+    },
+    Claim {
+        node: NodeId,
+    },
+    Clean {
+        node: NodeId,
+    },
+}
+
+/// What an operation is done for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Owner {
+    Failover(PlanId),
+    Node(NodeId),
+    /// A backup of this instance; the action names which.
+    Backup(InstanceId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

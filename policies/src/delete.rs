@@ -76,10 +76,10 @@ impl ClusterState {
                 order.by, order.reason
             ));
         }
-        if let Some(by_hand) = record.open() {
+        if let Some(errand) = record.open() {
             return in_use(format!(
                 "a request by {} is in progress ({}); wait for it to finish",
-                by_hand.order.by, by_hand.intent.action
+                errand.order.by, errand.intent.action
             ));
         }
         self.nodes.remove(name);

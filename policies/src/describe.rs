@@ -33,7 +33,7 @@ impl NodeRecord {
             strikes: vec![],
             takeover: None,
             confirmed_off: None,
-            by_hand: vec![],
+            errands: vec![],
             found: None,
             wirings: vec![],
             drill: None,

@@ -1,12 +1,13 @@
 //! Drills in the replicated state: a free spare is switched on, heard, and switched off. `planner/drill.rs` proposes the steps.
 //!
-//! Its power commands are intents like those ordered by hand. R5 holds in two parts: nothing can take a spare while its drill
+//! Its power commands are errands like those of operators. R5 holds in two parts: nothing can take a spare while its drill
 //! runs, and a failover that takes it afterwards waits until the drill's power-off has drained.
 
 use crate::apply::{Story, node_key, not_there, wrong_state};
 use crate::command::{DrillResult, DrillStep, Hand, Rejected};
 use crate::plan::{Intent, Verdict};
 use crate::state::*;
+use crate::steps::Admitted;
 use std::fmt;
 use vocabulary::words::*;
 
@@ -94,7 +95,6 @@ impl ClusterState {
     pub(crate) fn drill_step(
         &mut self,
         story: &mut Story,
-        leader: LeaderEpoch,
         node: &NodeId,
         step: &DrillStep,
     ) -> Result<(), Rejected> {
@@ -102,7 +102,7 @@ impl ClusterState {
         let (stage, hand) = match (step, record.drilling().map(|drill| &drill.stage)) {
             (DrillStep::Schedule(_), _) if !self.armed.armed => return Err(Rejected::NotArmed),
             (DrillStep::Schedule(policy), _) => {
-                let order = Order::new("the cluster", &format!("due under policy {policy}"), story.at);
+                let order = Order::own(&format!("due under policy {policy}"), story.at);
                 return self.order_drill(story, node, order, Some(policy));
             }
             (DrillStep::SwitchOn, Some(DrillStage::Ordered)) => (DrillStage::Starting, Some(Hand::PowerOn)),
@@ -115,15 +115,15 @@ impl ClusterState {
             (_, _) => return Err(wrong_state(record, "at this step of a drill")),
         };
         let is_free = self.is_free_for_drill(record);
-        let record = self.node_mut(node)?;
         match hand.map(|hand| hand.action(node)) {
             Some(_) if !is_free => return Err(wrong_state(record, "a free spare")),
             Some(action) => {
-                let text = format!("drill of {node}: {action} ({})", story.index);
-                record.begin(story, leader, Order::new("the cluster", "drill", story.at), action, text)?;
+                let event = format!("drill of {node}: {action}");
+                self.begin(story, &action, Admitted::Node { order: Order::own("drill", story.at), event })?;
             }
             None => story.tell(&[node_key(node)], format!("drill of {node} {stage}")),
         }
+        let record = self.node_mut(node)?;
         if is_free && matches!(step, DrillStep::End(DrillResult::Passed(_))) {
             // It works and it is off, whatever was believed of it.
             record.verdict = Verdict::Unknown;

@@ -7,10 +7,12 @@ mod learn;
 mod outlets;
 mod report;
 
-use crate::command::{Command, Object, Proposal, Step};
+use crate::command::{Command, Object, Owner, Proposal, Step};
 use crate::doubt::{MassSilence, Witnesses};
 use crate::fence_readiness::{FenceChecks, FenceReadiness};
 use crate::judge::{Judgement, without_probe_after};
+use crate::ledger::Operation;
+use crate::means::{FenceLevel, Means};
 use crate::memory::Memory;
 use crate::pace::pause_after;
 use crate::plan::{Phase, Verdict};
@@ -25,7 +27,10 @@ use crate::watch::{Change, Limits};
 use crate::wiring::rounds::Rounds;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
-use vocabulary::{Capabilities, Check, DeviceCheck, Effect, Finding, Level, Outcome, Power, Report, Seen};
+use vocabulary::{
+    Capabilities, Check, DeviceCheck, Effect, Finding, Initiators, Level, Outcome, Power, Probe, Provider,
+    Refusal, Report, Seen,
+};
 
 /// How often each member reports, even if nothing changed: a third of the age at which a report counts no longer.
 pub const REPORT_EVERY: Millis = Millis(1000);
@@ -102,7 +107,7 @@ impl Input {
     }
 }
 
-/// What the brain wants of the body.
+/// What the brain wants of the body. Each is whole: carrying it out needs no look at the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
     /// Put this into the log.
@@ -114,12 +119,16 @@ pub enum Output {
     /// Carry this out, with the lease checked, within this time.
     Execute {
         effect: Effect,
-        /// The time limit.
         limit: Millis,
+        /// A refusal is the effect's outcome.
+        means: Result<Means, Refusal>,
     },
     /// Ask the node's kernel.
     Ask {
         node: NodeId,
+        probe: Box<Probe>,
+        /// The BMC whose watchdog is read too.
+        watchdog: Option<FenceLevel>,
         /// For how long this member has not heard it.
         silent: Millis,
         /// How often at the most.
@@ -128,22 +137,17 @@ pub enum Output {
         interval: Millis,
     },
     /// Read the node's power.
-    ReadPower { node: NodeId },
+    ReadPower(FenceLevel),
     /// Read each outlet of this fencing level, which is of the driver `agent`. Must be answered.
-    ReadOutlets { node: NodeId, level: usize, ticket: u64 },
+    ReadOutlets { at: FenceLevel, ticket: u64 },
     /// Ask a provider for what a failover will need. Changes nothing, and nothing waits for it.
-    Check(Check),
+    Check { check: Check, provider: Box<Provider>, expected: Initiators },
     /// Try the node's fence devices without switching anything.
-    CheckFence { node: NodeId, by_operator: bool },
+    CheckFence { node: NodeId, levels: Vec<FenceLevel>, by_operator: bool },
     /// Send this report to all other members.
     Broadcast(Report),
     /// Watch this node, with these limits. Replaces earlier ones.
-    Watch {
-        node: NodeId,
-        limits: Limits,
-        /// Time between two questions, if it has no agent.
-        pause: Millis,
-    },
+    Watch { node: NodeId, limits: Limits, by: WatchedBy },
     /// Watch it no longer.
     Unwatch { node: NodeId },
 }
@@ -152,9 +156,15 @@ pub enum Output {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Watched {
     limits: Limits,
-    key: Option<Sealed>,
-    /// How often it is asked, if it has no agent.
-    pause: Millis,
+    by: WatchedBy,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WatchedBy {
+    /// Signed with this key.
+    Heartbeats(Sealed),
+    /// The node has no agent.
+    Probes { probe: Box<Probe>, pause: Millis },
 }
 
 /// The brain of one member.
@@ -324,14 +334,17 @@ impl Engine {
         let rules = &policy.policy.detection;
         let (count, interval) = (rules.reprobe_count, rules.reprobe_interval);
         let silent = self.sights.silent_for(&node, now);
-        outputs.push(Output::Ask { node, silent, count, interval });
+        let Some(described) = self.state.nodes.get(&node).map(|record| &record.node) else { return };
+        let probe = Box::new(described.probe.clone());
+        let watchdog = probe.bmc_watchdog.then(|| self.state.fence_level(described, 0));
+        outputs.push(Output::Ask { node, probe, watchdog, silent, count, interval });
     }
 
     fn read_power(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {
         if let Some(record) = self.state.nodes.get(node).filter(|record| is_polled(record)) {
             let pause = if record.must_stay_off() { POWER_POLL_UNISOLATED } else { POWER_POLL };
             self.polls.set(node, Some(now + pause));
-            outputs.push(Output::ReadPower { node: node.clone() });
+            outputs.push(Output::ReadPower(self.state.fence_level(&record.node, 0)));
         }
     }
 
@@ -356,7 +369,7 @@ impl Engine {
                 return;
             }
         };
-        if let Some(intent) = self.state.any_intent(token) {
+        if let Some(Operation { intent, .. }) = self.state.operation(token) {
             self.memory.take_power(intent.action.node().clone(), Some(power), Millis(0), now);
         }
     }

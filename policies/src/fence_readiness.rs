@@ -144,6 +144,11 @@ impl FenceChecks {
                 self.schedule(name, now);
             }
         }
+        self.compare_soon(now);
+    }
+
+    /// What the results mean depends on the policy of each node, which may have changed.
+    pub(crate) fn compare_soon(&mut self, now: Mono) {
         self.compare_at.get_or_insert(now + COMPARE_EVERY);
     }
 

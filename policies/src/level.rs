@@ -4,10 +4,13 @@
 //! them could not read, and a rule of `apply` changes only behind `state.level` (`docs/upgrades.md`).
 //! What it never does: lower the level.
 
-use crate::command::{Command, Documents, Step};
+use crate::command::{Command, Documents, Owner, Rejected, Step};
 use crate::policy::Policy;
 use crate::state::ClusterState;
-use vocabulary::{Doubt, FenceDevice, Level, LogIndex, Millis, Outcome, Provider, ProviderKind, Seen};
+use crate::steps::errand::{CLAIM, CLEAN, POWER_OFF, Row};
+use vocabulary::{
+    Action, Doubt, FenceDevice, Level, LogIndex, Millis, NodeId, Outcome, Provider, ProviderKind, Seen, Wall,
+};
 
 impl Command {
     /// The lowest level at which this may be proposed.
@@ -53,6 +56,7 @@ impl Step {
         match self {
             Step::Resolve { outcome: Outcome::Done(Seen::Asked(_)), .. }
             | Step::Batch(_)
+            | Step::Operate { .. }
             | Step::Wired { .. }
             | Step::Drill { .. } => Level::PROOFS,
             Step::Raise { .. }
@@ -92,13 +96,42 @@ impl Documents {
 }
 
 impl ClusterState {
+    /// The entry that begins an operation, in a form that every member reads. Level 1 has one for each kind.
+    pub(crate) fn spelled(&self, owner: Owner, action: Action) -> Step {
+        match (self.level.is_first(), owner, action) {
+            (true, Owner::Failover(plan), action) => Step::Intend { plan, action },
+            (true, Owner::Backup(instance), action) => Step::Keep { instance, action },
+            (true, Owner::Node(node), Action::PowerOff { .. }) => Step::CutAgain { node },
+            (true, Owner::Node(node), Action::Claim { .. }) => Step::Claim { node },
+            (true, Owner::Node(node), Action::Clean { .. }) => Step::Clean { node },
+            (_, owner, action) => Step::Operate { owner, action },
+        }
+    }
+
+    /// The reverse: such an entry of level 1 as a [`Step::Operate`].
+    pub(crate) fn respelled(&self, step: &Step, at: Wall) -> Result<Step, Rejected> {
+        let due = |row: &Row, node: &NodeId| {
+            (row.due)(self, self.node(node)?, at).map(|due| (Owner::Node(node.clone()), due.action))
+        };
+        #[expect(clippy::wildcard_enum_match_arm, reason = "level 1 gets no new entries")]
+        let (owner, action) = match step {
+            Step::Intend { plan, action } => (Owner::Failover(*plan), action.clone()),
+            Step::Keep { instance, action } => (Owner::Backup(instance.clone()), action.clone()),
+            Step::CutAgain { node } => due(&POWER_OFF, node)?,
+            Step::Claim { node } => due(&CLAIM, node)?,
+            Step::Clean { node } => due(&CLEAN, node)?,
+            other => return Ok(other.clone()),
+        };
+        Ok(Step::Operate { owner, action })
+    }
+
     /// The outcome in a form that every member reads. Level 1 has no word for an isolation that proves nothing, and would
     /// accept it without power. So there it counts as done only once power is off; until then it is tried again.
     pub(crate) fn recordable(&self, token: LogIndex, outcome: Outcome) -> Outcome {
         let (Outcome::Done(Seen::Asked(words)), Level::FIRST) = (&outcome, self.level) else {
             return outcome;
         };
-        let is_off = self.intent(token).is_some_and(|(plan, _)| {
+        let is_off = self.plans.owner_of(token).is_some_and(|plan| {
             let from = self.nodes.get(&plan.decision.from);
             plan.powered_off().is_some() || from.is_some_and(|from| from.confirmed_off.is_some())
         });

@@ -4,81 +4,12 @@
 //! everything else. What it never does: touch the world, or undo what is past the point of no return (R6).
 
 use crate::apply::{Story, enter, instance_key, node_key, not_there, plan_keys, wrong_state};
-use crate::command::{Command, Hand, Rejected};
-use crate::plan::{Intent, Phase, Plan, Verdict};
+use crate::command::{Command, Rejected};
+use crate::plan::{Phase, Plan, Verdict};
 use crate::state::*;
+use crate::steps::errand::admit_order;
 use crate::waiting::Waiting;
-use vocabulary::Action;
 use vocabulary::words::*;
-
-/// Orders by hand that a node's record keeps. Lower: a node that is switched that often within `power_effect_max` may be hit
-/// by a late copy of the first. Higher: a larger snapshot, and people do not read it.
-const BY_HAND_KEPT_MAX: usize = 20;
-
-impl NodeRecord {
-    /// Notes and tells what is about to be done by an order, as the intent that this entry of the log is (R1): one thing at a time.
-    pub(crate) fn begin(
-        &mut self,
-        story: &mut Story,
-        leader: LeaderEpoch,
-        order: Order,
-        action: Action,
-        text: String,
-    ) -> Result<(), Rejected> {
-        if let Some(ByHand { intent, .. }) = self.open() {
-            return Err(Rejected::AlreadyIntended { action: intent.action.to_string(), token: intent.token });
-        }
-        let intent = Intent { token: story.index, leader, at: story.at, action, end: None };
-        self.by_hand.push(ByHand { order, intent });
-        self.by_hand.drain(..self.by_hand.len().saturating_sub(BY_HAND_KEPT_MAX));
-        story.tell(&[node_key(&self.node.name)], text);
-        Ok(())
-    }
-
-    /// What was begun by orders, oldest first.
-    pub(crate) fn ordered(&self) -> impl DoubleEndedIterator<Item = &Intent> {
-        self.by_hand.iter().map(|by_hand| &by_hand.intent)
-    }
-
-    /// What has switched it off outside of failovers.
-    pub(crate) fn power_offs(&self) -> impl DoubleEndedIterator<Item = &Intent> {
-        self.ordered().filter(|intent| matches!(intent.action, Action::PowerOff { .. }))
-    }
-
-    /// What is under way by an order.
-    pub(crate) fn open(&self) -> Option<&ByHand> {
-        self.by_hand.iter().find(|by_hand| by_hand.intent.end.is_none())
-    }
-
-    /// True if something is.
-    pub(crate) fn is_ordered(&self) -> bool {
-        self.open().is_some()
-    }
-
-    /// Whether this may be done to the node by hand, no failover being about it. What carries an instance is switched only
-    /// in maintenance, which keeps the cluster's hands off; what was fenced is never switched on, but by its release.
-    pub(crate) fn allows(&self, hand: Hand) -> Result<(), Rejected> {
-        let refuse = |wanted: &str| Err(wrong_state(self, wanted));
-        match (&self.state, hand) {
-            (NodeState::Spare, Hand::PowerOn | Hand::PowerOff | Hand::Interrupt)
-            | (NodeState::Active { .. }, Hand::Interrupt)
-            | (NodeState::Quarantined { .. }, Hand::PowerOff) => Ok(()),
-            (NodeState::Active { .. }, Hand::PowerOn | Hand::PowerOff) if self.maintenance.is_some() => {
-                Ok(())
-            }
-            (NodeState::Active { .. }, Hand::PowerOn | Hand::PowerOff) => refuse(
-                "in maintenance; run `hactl node maintenance on` first, or move its instance with `hactl node drain`",
-            ),
-            (NodeState::Quarantined { .. }, Hand::PowerOn | Hand::Interrupt) => {
-                refuse("released; run `hactl node release` first")
-            }
-            (
-                NodeState::Reserved { .. } | NodeState::Fencing { .. } | NodeState::Cleaning { .. },
-                Hand::PowerOn | Hand::PowerOff | Hand::Interrupt,
-            ) => refuse("a free spare; wait for that to finish (see `hactl node show`)"),
-        }
-    }
-}
 
 impl ClusterState {
     pub(crate) fn arm(
@@ -248,7 +179,11 @@ impl ClusterState {
                 record.state = NodeState::Cleaning { plan, order: order(reason), proof };
                 story.tell(&[node_key(node)], format!("{by} released {node}: {reason}"));
             }
-            Command::ByHand { node, hand, reason } => self.by_hand(story, by, node, *hand, reason)?,
+            Command::ByHand { node, hand, reason } => {
+                let action = hand.action(node);
+                let admitted = admit_order(self, &action, order(reason))?;
+                self.begin(story, &action, admitted)?;
+            }
             Command::Drill { node, reason } => self.order_drill(story, node, order(reason), None)?,
             Command::Backup { instance, reason } => self.back_up(story, by, instance, reason)?,
             Command::Note { .. }
@@ -265,52 +200,6 @@ impl ClusterState {
             | Command::Lead { .. } => {}
         }
         Ok(())
-    }
-
-    /// A fenced node is on: the cluster switches it off, by one level after the other.
-    pub(crate) fn cut_again(
-        &mut self,
-        story: &mut Story,
-        leader: LeaderEpoch,
-        node: &NodeId,
-    ) -> Result<(), Rejected> {
-        if !self.nodes.get(node).is_some_and(NodeRecord::must_stay_off) {
-            self.no_plan_about(node)?;
-        }
-        let record = self.node_mut(node)?;
-        let NodeState::Quarantined { .. } = record.state else {
-            return Err(wrong_state(record, "quarantined"));
-        };
-        let Some(level) = record.power_offs().count().checked_rem(record.node.fencing.len()) else {
-            return Err(wrong_state(record, "a node with a fence device"));
-        };
-        let action = Action::PowerOff { node: node.clone(), level };
-        let text = format!("{node} is quarantined but powered on: {action} ({})", story.index);
-        let order = Order::new("the cluster", "it is quarantined, and its power is on", story.at);
-        record.begin(story, leader, order, action, text)
-    }
-
-    /// What is to be done by hand: only where no failover acts, and one thing at a time.
-    fn by_hand(
-        &mut self,
-        story: &mut Story,
-        by: &str,
-        node: &NodeId,
-        hand: Hand,
-        reason: &str,
-    ) -> Result<(), Rejected> {
-        self.no_plan_about(node)?;
-        let leader = self.leadership.map(|leadership| leadership.epoch).unwrap_or_default();
-        let record = self.node_mut(node)?;
-        record.allows(hand)?;
-        record.no_drill()?;
-        if record.node.fencing.is_empty() {
-            let why = "it has no fence device; add one under `fencing`".to_owned();
-            return Err(Rejected::BadValue { what: node_key(node), why });
-        }
-        let action = hand.action(node);
-        let text = format!("{by} asked to {action}: {reason} ({})", story.index);
-        record.begin(story, leader, Order::new(by, reason, story.at), action, text)
     }
 
     /// A drain that waits (for a spare, say) ends with the cordon that came with it.

@@ -210,27 +210,6 @@ impl Plan {
         matches!(action, Action::PowerOff { node, .. } if self.decision.spare.as_ref() == Some(node))
     }
 
-    /// The phase in which this plan carries the action out.
-    pub(crate) fn phase_of(&self, action: &Action) -> Phase {
-        match action {
-            Action::ShutDown { .. } => Phase::Stopping,
-            Action::PowerOff { .. } if self.restarts(action) => Phase::Starting,
-            Action::Diagnose { .. }
-            | Action::PowerOff { .. }
-            | Action::Revoke { .. }
-            | Action::ClosePort { .. }
-            | Action::Interrupt { .. } => Phase::Fencing,
-            Action::SetBoot { .. } if self.decision.start != Start::PowerOn => Phase::Starting,
-            Action::Snapshot { .. }
-            | Action::Attach { .. }
-            | Action::OpenPort { .. }
-            | Action::AttachVif { .. }
-            | Action::SetBoot { .. } => Phase::Moving,
-            // No failover claims or cleans: that is done before it and afterwards.
-            Action::PowerOn { .. } | Action::Claim { .. } | Action::Clean { .. } => Phase::Starting,
-        }
-    }
-
     /// The newest step by which the old node was seen off.
     pub(crate) fn powered_off(&self) -> Option<&Intent> {
         let is_off =

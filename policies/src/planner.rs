@@ -6,29 +6,28 @@ mod claim;
 mod drill;
 mod evidence;
 mod ordered;
+mod start;
 
 use crate::brake::{Standing, at_a_time};
-use crate::command::{Command, Step};
+use crate::command::{Command, Owner, Step};
 use crate::concession::given_up;
-use crate::judge::is_alive_for_enough;
 use crate::memory::Memory;
 use crate::placement::{Candidate, Choice, Wish, candidates, choose};
 use crate::plan::*;
 use crate::policy::{Acting, After, Mode, Policy};
 use crate::sights::Sights;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use crate::steps::contradicts;
+use crate::steps::failover::{GIVE, ISOLATE, POWER_OFF, Row, SHUT_DOWN};
 use crate::waiting::{Subject, Waiting};
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
-use vocabulary::{Action, Bearing, Check, Doubt, Effect, Kernel, Outcome, Sight};
+use vocabulary::{Action, Check, Effect};
 
 /// The pause between tries of a step grows up to this many times `retry_after`. Lower: more entries in the log for a
 /// dead device. Higher: a repaired device is noticed later.
 const PAUSE_GROWTH_MAX: u64 = 30;
-/// Deployments of one spare before the next one is taken, if there is one. Lower: a cloud's service that restarts in the middle
-/// costs a spare. Higher: longer without the instance.
-const DEPLOY_TRIES_MAX: usize = 2;
 
 /// The least time that a new leader gives a shutdown that another one asked for: two looks at a BMC. Lower: one that has
 /// just ended is not seen. Higher: the fence of a node that hangs waits longer.
@@ -130,7 +129,7 @@ impl<'a> Desk<'a> {
             | NodeState::Active { .. }
             | NodeState::Fencing { .. } => {}
         }
-        self.by_hand(record, wishes);
+        self.errands(record, wishes);
         let Some(_) = &record.fence_order else { return };
         if let Some(plan) = self.state.plan_of_node(node) {
             return wishes.wait(subject, Waiting::PlanRunning { plan: plan.id });
@@ -278,8 +277,8 @@ impl<'a> Desk<'a> {
         let Some(record) = self.state.policies.get(&plan.decision.policy.0) else { return };
         let (policy, before) = (&record.policy, wishes.commands.len());
         match plan.phase {
-            Phase::Reserved | Phase::Stopping | Phase::Fencing => match self.stopping(plan) {
-                Some((action, limit)) => self.take(plan, policy, &action, limit, wishes),
+            Phase::Reserved | Phase::Stopping | Phase::Fencing => match self.stopping(plan, policy) {
+                Some((action, limit)) => self.take_within(plan, policy, &action, limit, wishes),
                 None => self.fence(plan, policy, wishes),
             },
             Phase::Moving | Phase::Starting if let Some(node) = self.second_writer(plan) => {
@@ -296,11 +295,11 @@ impl<'a> Desk<'a> {
     }
 
     /// The polite part of a drain and the time that is left for it, while it is not over.
-    fn stopping(&self, plan: &Plan) -> Option<(Action, Millis)> {
-        let action = self.state.shutdown_action(plan).filter(|action| !plan.ended(action))?;
+    fn stopping(&self, plan: &Plan, policy: &Policy) -> Option<(Action, Millis)> {
+        let action = SHUT_DOWN.ready(self.state, plan).pop().filter(|action| !plan.ended(action))?;
         let asked = plan.intents.iter().find(|intent| intent.action == action);
         let used = asked.map_or(Millis(0), |asked| self.memory.age(asked.token, self.now));
-        let left = plan.decision.shutdown.unwrap_or_default().0.saturating_sub(used.0);
+        let left = (SHUT_DOWN.limit)(plan, policy).0.saturating_sub(used.0);
         // A new leader looks again, however little time is left.
         Some((action, Millis(left).max(LOOK_AGAIN)))
     }
@@ -316,11 +315,11 @@ impl<'a> Desk<'a> {
         }
         let instance = self.state.carried(plan).map(|record| &*record.instance);
         let power_waits = self.before_power(plan, policy, wishes);
-        if let Some(action) = power_off(plan, from).filter(|_| !power_waits) {
-            self.take(plan, policy, &action, policy.fencing.level_deadline, wishes);
+        if let Some(action) = POWER_OFF.in_turn(self.state, plan).filter(|_| !power_waits) {
+            self.take(plan, policy, &action, wishes);
         }
-        for action in isolation(&from.node, instance) {
-            self.take(plan, policy, &action, policy.takeover.step_deadline, wishes);
+        for action in ISOLATE.ready(self.state, plan) {
+            self.take(plan, policy, &action, wishes);
         }
         // Time in which power could not be tried yet, for older commands had to drain, does not count.
         let is_power = |intent: &&Intent| matches!(intent.action, Action::PowerOff { .. });
@@ -343,10 +342,10 @@ impl<'a> Desk<'a> {
 
     /// Gives the spare everything, then starts it.
     fn hand_over(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) {
-        let actions = self.state.move_actions(plan);
+        let actions = GIVE.ready(self.state, plan);
         for action in &actions {
             if !self.snapshot(plan, policy, action, wishes) {
-                self.take(plan, policy, action, policy.takeover.step_deadline, wishes);
+                self.take(plan, policy, action, wishes);
             }
         }
         if actions.iter().all(|action| plan.did(action)) {
@@ -354,135 +353,6 @@ impl<'a> Desk<'a> {
         } else if self.memory.in_phase(plan.id, self.now) >= policy.takeover.start_deadline {
             self.give_up(plan, wishes);
         }
-    }
-
-    /// Starts the spare and waits for its first sign of life in the new epoch.
-    fn start(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) {
-        let spare = plan.decision.spare.as_ref().and_then(|spare| self.state.nodes.get(spare));
-        let Some((spare, action)) =
-            spare.and_then(|spare| Some((spare, self.start_step(plan, policy, spare)?)))
-        else {
-            return;
-        };
-        let started = plan.intents.iter().find(|intent| intent.action == action && intent.is_done());
-        if let Some(seen) = self.sign_of_life(plan, policy, spare, started) {
-            return wishes.lead(self.leader, Step::Finish { plan: plan.id, seen });
-        }
-        if plan.decision.start == Start::Kexec && action.bearing() == Bearing::Takes {
-            let (node, after) = (spare.node.name.clone(), policy.takeover.kexec_max);
-            wishes.wait(Subject::Plan(plan.id), Waiting::StartsCold { node, epoch: plan.epoch, after });
-        }
-        self.take(plan, policy, &action, policy.takeover.step_deadline, wishes);
-        if started.is_some() {
-            let why = Waiting::FirstHeartbeat { node: spare.node.name.clone(), epoch: plan.epoch };
-            wishes.wait(Subject::Plan(plan.id), why);
-        }
-        if self.starting_cold(plan, policy) >= policy.takeover.start_deadline || self.cannot_deploy(plan) {
-            self.give_up(plan, wishes);
-        }
-    }
-
-    /// True once a cloud has failed to deploy the spare, and failed or refused to do it again: time would not help.
-    fn cannot_deploy(&self, plan: &Plan) -> bool {
-        let Some(boot) = self.state.boot_action(plan) else { return false };
-        let mut failed =
-            plan.intents.iter().filter(|intent| intent.action == boot && intent.trouble().is_some());
-        let has_failed =
-            |intent: &Intent| matches!(intent.end, Some((Outcome::Unknown(Doubt::Failed { .. }), _)));
-        failed.clone().count() >= DEPLOY_TRIES_MAX && failed.any(has_failed)
-    }
-
-    /// For how long the spare has been starting cold. A hot one has all that time if it comes to that, the drain of the command
-    /// that switches it off left out.
-    fn starting_cold(&self, plan: &Plan, policy: &Policy) -> Millis {
-        if plan.phase != Phase::Starting {
-            return Millis(0);
-        }
-        match (plan.restarted_first(), plan.decision.start) {
-            (Some(off), _) => {
-                let age = self.memory.age(off.token, self.now);
-                Millis(age.0.saturating_sub(policy.fencing.power_effect_max.0))
-            }
-            (None, Start::Kexec) => Millis(0),
-            (None, Start::PowerOn | Start::PowerCycle | Start::Deploy) => {
-                self.memory.in_phase(plan.id, self.now)
-            }
-        }
-    }
-
-    /// What is to start the spare now. A hot one is told to go on into the instance; if it is not heard there in time, it is
-    /// switched off, and once that is seen and no copy of the command can arrive any more, on.
-    fn start_step(&self, plan: &Plan, policy: &Policy, spare: &NodeRecord) -> Option<Action> {
-        let on = || Action::PowerOn { node: spare.node.name.clone() };
-        let has_time = || {
-            plan.phase == Phase::Moving || self.memory.in_phase(plan.id, self.now) < policy.takeover.kexec_max
-        };
-        match (plan.decision.start, plan.restart()) {
-            (Start::PowerOn, _) => Some(on()),
-            (Start::Deploy, _) => {
-                Some(self.state.boot_action(plan).filter(|boot| !plan.did(boot)).unwrap_or_else(on))
-            }
-            (Start::Kexec | Start::PowerCycle, Some(off)) if off.is_done() => {
-                Some(self.state.boot_action(plan).filter(|boot| !plan.did(boot)).unwrap_or_else(on))
-            }
-            (Start::Kexec, None) if has_time() => self.state.boot_action(plan),
-            (Start::Kexec | Start::PowerCycle, _) => power_off(plan, spare),
-        }
-    }
-
-    /// What shows that the instance runs on the spare: a heartbeat in the plan's epoch. Where nobody tells the node its
-    /// epoch (no boot provider), any heartbeat after its start; without an agent, an answer of its kernel, or of its service
-    /// where that is what tells that it works: a service that is slow to start is no failure. What was heard of a spare that
-    /// was switched off meanwhile counts only once it would have fallen silent.
-    fn sign_of_life(
-        &self,
-        plan: &Plan,
-        policy: &Policy,
-        record: &NodeRecord,
-        started: Option<&Intent>,
-    ) -> Option<String> {
-        if plan.phase != Phase::Starting {
-            return None;
-        }
-        let settles = Millis(policy.detection.suspect_after.0.saturating_mul(2));
-        let is_settled = started.is_some_and(|on| !self.memory.ended_within(on.token, settles, self.now));
-        if plan.restart().is_some() && !is_settled {
-            return None;
-        }
-        let is_deployed = is_settled && self.boots_from_cloud_volume(plan);
-        let (spare, started) = (&record.node.name, started.is_some());
-        let boots = self.state.carried(plan).is_some_and(|record| record.instance.boot.is_some());
-        let (has_agent, has_service) = (record.node.agent_key.is_some(), record.node.probe.http.is_some());
-        let counts = |sight: &Sight| match sight {
-            Sight::Alive { epoch: Epoch::STANDBY, .. } => false,
-            Sight::Alive { epoch, .. } if has_agent => *epoch == plan.epoch || started && !boots,
-            Sight::Alive { .. } => started && !has_agent,
-            Sight::Silent { kernel: Kernel::Answers, .. } => started && !has_agent && !has_service,
-            Sight::Silent { kernel: Kernel::Asking | Kernel::Mute | Kernel::NoProbe, .. }
-            | Sight::Gasped(_) => false,
-        };
-        let seen = is_alive_for_enough(spare, counts, &policy.detection, self.memory, self.now);
-        if !seen && is_deployed {
-            let beats =
-                |sight: &Sight| matches!(sight, Sight::Alive { epoch, .. } if *epoch != Epoch::STANDBY);
-            let seen = is_alive_for_enough(spare, beats, &policy.detection, self.memory, self.now);
-            return seen.then(|| format!("heartbeat from {spare} after its deployment from a volume"));
-        }
-        seen.then(|| match (has_agent, boots) {
-            (true, true) => format!("heartbeat from {spare} in epoch {}", plan.epoch),
-            (true, false) => format!("heartbeat from {spare}"),
-            (false, _) if has_service => format!("{spare} answers its HTTP probe"),
-            (false, _) => format!("{spare} answers its ping or TCP probe"),
-        })
-    }
-
-    /// Such a node gets no configuration drive, so its agent cannot learn the epoch (Ironic, "Boot From Volume"). The cloud has
-    /// confirmed the deployment of this epoch, which restarts the node: whatever beats under the spare's key afterwards is that.
-    fn boots_from_cloud_volume(&self, plan: &Plan) -> bool {
-        let instance = self.state.carried(plan).map(|record| &record.instance);
-        let sources = instance.and_then(|instance| instance.boot.as_ref().zip(instance.volumes.first()));
-        plan.decision.start == Start::Deploy
-            && sources.is_some_and(|(boot, root)| boot.provider == root.provider)
     }
 
     /// R4: a spare that does not come up is fenced like any failed node, and the next one is taken.
@@ -500,7 +370,17 @@ impl<'a> Desk<'a> {
     }
 
     /// One action of a plan: record the intent, carry it out, or say why not.
-    fn take(&self, plan: &Plan, policy: &Policy, action: &Action, limit: Millis, wishes: &mut Wishes) {
+    fn take(&self, plan: &Plan, policy: &Policy, action: &Action, wishes: &mut Wishes) {
+        if let Some(row) = Row::of(plan, action) {
+            self.take_within(plan, policy, action, (row.limit)(plan, policy), wishes);
+        }
+    }
+
+    fn operate(&self, owner: Owner, action: &Action, wishes: &mut Wishes) {
+        wishes.lead(self.leader, self.state.spelled(owner, action.clone()));
+    }
+
+    fn take_within(&self, plan: &Plan, policy: &Policy, action: &Action, limit: Millis, wishes: &mut Wishes) {
         let subject = Subject::Plan(plan.id);
         let step = action.to_string();
         let last = plan.intents.iter().rev().find(|intent| intent.action == *action);
@@ -519,36 +399,27 @@ impl<'a> Desk<'a> {
             }
             Some(_) | None => match self.contradiction(plan, action) {
                 Some(older) => wishes.wait(subject, older),
-                None => wishes.lead(self.leader, Step::Intend { plan: plan.id, action: action.clone() }),
+                None => self.operate(Owner::Failover(plan.id), action, wishes),
             },
         }
     }
 
     /// R5, drain: a step waits for every older command of another plan that could still undo it, and for what this plan itself
-    /// has switched its spare off by. What gives the instance to a node waits for what could give it to another node or cut
-    /// this one off. What cuts a node off waits for what could give it back the same thing later than we looked.
+    /// has switched its spare off by.
     fn contradiction(&self, plan: &Plan, action: &Action) -> Option<Waiting> {
         let target = action.node();
-        let contradicts = |other: &Action, same_instance: bool| {
-            let at_target = other.node() == target;
-            match (action.bearing(), other.bearing()) {
-                (Bearing::Reads, _) | (_, Bearing::Reads) | (Bearing::Takes, Bearing::Takes) => false,
-                (Bearing::Takes, Bearing::Gives) => at_target && action.is_undone_by(other),
-                (Bearing::Gives, Bearing::Takes) => at_target,
-                (Bearing::Gives, Bearing::Gives) => same_instance && !at_target,
-            }
-        };
         let planned = self.undrained(|other, intent| {
             let same_instance = other.decision.instance == plan.decision.instance;
             (other.id != plan.id || plan.restarts(&intent.action))
-                && contradicts(&intent.action, same_instance)
+                && contradicts(action, &intent.action, same_instance)
         });
-        let by_hand = |record| self.undrained_by_hand(record, |intent| contradicts(&intent.action, false));
-        planned.or_else(|| self.state.nodes.get(target).and_then(by_hand))
+        let errand =
+            |record| self.undrained_errand(record, |intent| contradicts(action, &intent.action, false));
+        planned.or_else(|| self.state.nodes.get(target).and_then(errand))
     }
 
-    /// The first order by hand of this kind that may still take effect on the node.
-    fn undrained_by_hand(&self, record: &NodeRecord, concerns: impl Fn(&Intent) -> bool) -> Option<Waiting> {
+    /// The first errand of this kind that may still take effect on the node.
+    fn undrained_errand(&self, record: &NodeRecord, concerns: impl Fn(&Intent) -> bool) -> Option<Waiting> {
         let (_, policy) = self.state.policy_of_node(&record.node.name)?;
         let mut intents = record.ordered().filter(|intent| concerns(intent));
         let is_drained = |intent: &&Intent| {
@@ -563,7 +434,8 @@ impl<'a> Desk<'a> {
         for plan in self.state.plans.values() {
             let Some(record) = self.state.policy_even_if_deleted(&plan.decision.policy.0) else { continue };
             for intent in plan.intents.iter().filter(|intent| concerns(plan, intent)) {
-                let open = intent.end.is_none() && plan.phase == plan.phase_of(&intent.action);
+                let open = intent.end.is_none()
+                    && Row::of(plan, &intent.action).is_some_and(|row| row.phase == plan.phase);
                 if open || !self.memory.is_drained(intent, self.leader, &record.policy, self.now) {
                     return Some(Waiting::Draining { older: intent.action.to_string(), token: intent.token });
                 }
@@ -617,20 +489,6 @@ fn pause(plan: &Plan, action: &Action, policy: &Policy) -> Millis {
 
 fn grown(pause: Millis, tries: u64) -> Millis {
     Millis(pause.0.saturating_mul(tries.min(PAUSE_GROWTH_MAX)))
-}
-
-/// The next power-off to try: one level at a time, the next level after each failure, round and round.
-fn power_off(plan: &Plan, from: &NodeRecord) -> Option<Action> {
-    let is_its_power =
-        |action: &Action| matches!(action, Action::PowerOff { node, .. } if *node == from.node.name);
-    let last = plan.intents.iter().rev().find(|intent| is_its_power(&intent.action));
-    let level = match last.map(|last| (&last.action, last.end.is_none() || last.is_done())) {
-        Some((action, true)) => return Some(action.clone()),
-        Some((Action::PowerOff { level, .. }, false)) => level + 1,
-        Some((_, false)) | None => 0,
-    };
-    let level = level.checked_rem(from.node.fencing.len())?;
-    Some(Action::PowerOff { node: from.node.name.clone(), level })
 }
 
 /// How long the old node's system has to shut down, if the order says so and there is any hope that it listens.

@@ -248,6 +248,30 @@ impl Checks {
         self.reasons = None;
     }
 
+    /// The node is no spare any more.
+    pub(crate) fn taken(&mut self, node: &Node) {
+        for check in free(node) {
+            self.objects.remove(&check);
+            self.troubled.remove(&check);
+            self.unclaimed.remove(&check);
+            if let Some(queue) = self.queues.get_mut(check.provider()) {
+                queue.in_flight.remove(&check);
+                queue.due.retain(|(_, other)| **other != check);
+            }
+        }
+        self.reasons = None;
+    }
+
+    /// The instance that a volume belongs to.
+    pub(crate) fn user_of(&self, check: &Check) -> Option<&InstanceId> {
+        let owner = self.objects.get(check)?.owners.first()?;
+        if let (Check::Volume(_), Subject::Instance(instance)) = (check, owner) {
+            Some(instance)
+        } else {
+            None
+        }
+    }
+
     /// What is known of a node is news of its past, for it has been repaired: it is asked for at once.
     pub(crate) fn ask_again(&mut self, node: &Node, now: Mono) {
         for check in ports(node).chain(free(node)) {

@@ -7,12 +7,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::sync::Arc;
 use std::{fmt, iter, ops};
-use vocabulary::NodeId;
+use vocabulary::{LogIndex, NodeId};
 
 /// What [`Records`] indexes.
 pub trait Record: Clone {
     /// True if the planner or the brakes may have to look at it.
     fn is_restless(&self) -> bool;
+
+    /// Those of its operations.
+    fn tokens(&self) -> impl Iterator<Item = LogIndex>;
 
     /// The node by which [`Records::on`] finds it. No two records have the same.
     fn home(&self) -> Option<&NodeId> {
@@ -30,6 +33,7 @@ struct Inner<K, V> {
     touched: BTreeSet<K>,
     restless: BTreeSet<K>,
     by_home: BTreeMap<NodeId, K>,
+    by_token: BTreeMap<LogIndex, K>,
 }
 
 pub type Iter<'a, K, V> =
@@ -79,6 +83,12 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
         keys.filter_map(|key| self.get(key)).find(|record| record.home() == Some(node))
     }
 
+    /// The record that has the operation.
+    pub fn owner_of(&self, token: LogIndex) -> Option<&V> {
+        let keys = self.0.by_token.get(&token).into_iter().chain(&self.0.touched);
+        keys.filter_map(|key| self.get(key)).find(|record| record.tokens().any(|it| it == token))
+    }
+
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
         self.touch(key).get_mut(key).map(Arc::make_mut)
     }
@@ -97,6 +107,7 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
         inner.touched.extend(inner.all.keys().cloned());
         inner.restless.clear();
         inner.by_home.clear();
+        inner.by_token.clear();
         inner.all.values_mut().map(Arc::make_mut)
     }
 
@@ -106,6 +117,9 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
             inner.restless.remove(key);
             if let Some(home) = inner.all.get(key).and_then(|record| record.home()) {
                 inner.by_home.remove(home);
+            }
+            for token in inner.all.get(key).into_iter().flat_map(|record| record.tokens()) {
+                inner.by_token.remove(&token);
             }
         }
         &mut inner.all
@@ -119,6 +133,7 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
         let inner = Arc::make_mut(&mut self.0);
         for (key, record) in inner.touched.iter().filter_map(|key| inner.all.get_key_value(key)) {
             inner.restless.extend(record.is_restless().then(|| key.clone()));
+            inner.by_token.extend(record.tokens().map(|token| (token, key.clone())));
             inner.by_home.extend(record.home().map(|home| (home.clone(), key.clone())));
         }
         std::mem::take(&mut inner.touched)
@@ -127,8 +142,8 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
 
 impl<K, V> Default for Records<K, V> {
     fn default() -> Self {
-        let (touched, restless) = (BTreeSet::new(), BTreeSet::new());
-        Records(Arc::new(Inner { all: BTreeMap::new(), touched, restless, by_home: BTreeMap::new() }))
+        let (all, touched, restless, by_home, by_token) = Default::default();
+        Records(Arc::new(Inner { all, touched, restless, by_home, by_token }))
     }
 }
 
@@ -196,6 +211,9 @@ mod tests {
     use proptest::prelude::*;
 
     impl Record for (NodeId, bool) {
+        fn tokens(&self) -> impl Iterator<Item = LogIndex> {
+            self.0.as_str()[1..].parse().into_iter().map(LogIndex)
+        }
         fn is_restless(&self) -> bool {
             self.1
         }
@@ -232,6 +250,7 @@ mod tests {
                 prop_assert!(records.iter().eq(&plain) && copy.0.iter().eq(&copy.1));
                 prop_assert!(records.restless().eq(plain.values().filter(|it| it.1)));
                 prop_assert!((0..6).map(node).all(|home| records.on(&home) == plain.values().find(|it| it.0 == home)));
+                prop_assert!((0..6u8).all(|home| records.owner_of(LogIndex(home.into())) == records.on(&node(home))));
             }
         }
     }

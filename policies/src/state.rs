@@ -81,6 +81,17 @@ pub struct Order {
 }
 
 impl Order {
+    /// [`Order::by`] of what nobody ordered.
+    pub const CLUSTER: &str = "the cluster";
+
+    pub(crate) fn own(reason: &str, at: Wall) -> Self {
+        Order::new(Order::CLUSTER, reason, at)
+    }
+
+    pub(crate) fn is_own(&self) -> bool {
+        self.by == Order::CLUSTER
+    }
+
     /// An order that nobody has limited.
     pub fn new(by: &str, reason: &str, at: Wall) -> Self {
         Order { by: by.to_owned(), reason: reason.to_owned(), at, until: None }
@@ -123,9 +134,9 @@ pub struct NodeRecord {
     pub fence_order: Option<Order>,
     /// An operator's word that it is off; used up by the fence that is under way.
     pub confirmed_off: Option<Order>,
-    /// What operators did to it by hand, and what the cluster did to look after it beside failovers, oldest first; the newest of it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub by_hand: Vec<ByHand>,
+    /// The latest operations on it outside failovers, oldest first.
+    #[serde(rename = "by_hand", default, skip_serializing_if = "Vec::is_empty")]
+    pub errands: Vec<Errand>,
     /// The hardware that its agent found last; `None`: no agent has told yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub found: Option<Box<Capabilities>>,
@@ -161,9 +172,9 @@ pub enum DrillStage {
     },
 }
 
-/// What an operator did to a node by hand.
+/// An operation on a node outside failovers: an operator's, or the cluster's own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ByHand {
+pub struct Errand {
     pub order: Order,
     /// The same order as the committed record that it is about to be carried out (R1), and its end.
     pub intent: Intent,
@@ -222,6 +233,10 @@ impl LastTakeover {
 }
 
 impl Record for NodeRecord {
+    fn tokens(&self) -> impl Iterator<Item = LogIndex> {
+        self.ordered().map(|intent| intent.token)
+    }
+
     fn is_restless(&self) -> bool {
         !matches!(self.state, NodeState::Spare | NodeState::Active { .. })
             || !matches!(self.verdict, Verdict::Unknown | Verdict::Healthy)
@@ -234,6 +249,10 @@ impl Record for NodeRecord {
 }
 
 impl Record for InstanceRecord {
+    fn tokens(&self) -> impl Iterator<Item = LogIndex> {
+        self.backups.iter().flat_map(|backup| &backup.intents).map(|intent| intent.token)
+    }
+
     fn is_restless(&self) -> bool {
         self.evacuate.is_some() || self.backing_up().is_some()
     }
@@ -244,6 +263,10 @@ impl Record for InstanceRecord {
 }
 
 impl Record for Plan {
+    fn tokens(&self) -> impl Iterator<Item = LogIndex> {
+        self.intents.iter().map(|intent| intent.token)
+    }
+
     fn is_restless(&self) -> bool {
         !self.phase.is_over()
     }
@@ -422,28 +445,6 @@ impl ClusterState {
     pub fn fences_in_flight(&self) -> u32 {
         let in_flight = |plan: &&Plan| matches!(plan.phase, Phase::Reserved | Phase::Fencing);
         u32::try_from(self.running().filter(in_flight).count()).unwrap_or(u32::MAX)
-    }
-
-    pub fn intent(&self, token: LogIndex) -> Option<(&Plan, &Intent)> {
-        self.plans.values().rev().find_map(|plan| {
-            plan.intents.iter().find(|intent| intent.token == token).map(|intent| (plan, intent))
-        })
-    }
-
-    pub fn ordered_by_hand(&self, token: LogIndex) -> Option<&ByHand> {
-        self.nodes.values().flat_map(|record| &record.by_hand).find(|by_hand| by_hand.intent.token == token)
-    }
-
-    /// The intent with this token, of a plan, by hand or of a backup.
-    pub(crate) fn any_intent(&self, token: LogIndex) -> Option<&Intent> {
-        let planned = self.intent(token).map(|(_, intent)| intent);
-        let ordered = planned.or_else(|| self.ordered_by_hand(token).map(|by_hand| &by_hand.intent));
-        ordered.or_else(|| self.backup_intent(token).map(|(_, _, intent)| intent))
-    }
-
-    /// True for an intent whose end is not recorded.
-    pub(crate) fn is_open(&self, token: LogIndex) -> bool {
-        self.any_intent(token).is_some_and(|intent| intent.end.is_none())
     }
 
     /// The instance that a node carries or is promised.

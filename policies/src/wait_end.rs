@@ -41,13 +41,10 @@ fn blocking_fence(state: &ClusterState, begun: u32, max: u32, now: Wall) -> Opti
 
 /// When a command ended, and for how long it may still take effect.
 fn cool_down(state: &ClusterState, token: LogIndex) -> Option<(Wall, Millis)> {
-    let policy = match state.intent(token) {
-        Some((plan, _)) => state.policy_even_if_deleted(&plan.decision.policy.0)?,
-        None => {
-            let record = state.nodes.values().find(|it| it.ordered().any(|intent| intent.token == token))?;
-            state.policy_of_node(&record.node.name)?.1
-        }
+    let intent = state.operation(token)?.intent;
+    let policy = match state.plans.owner_of(token) {
+        Some(plan) => state.policy_even_if_deleted(&plan.decision.policy.0)?,
+        None => state.policy_of_node(intent.action.node())?.1,
     };
-    let intent = state.any_intent(token)?;
     Some((intent.end.as_ref()?.1, effect_max(&intent.action, &policy.policy)))
 }

@@ -11,7 +11,6 @@ pub mod boot;
 mod carry_out;
 mod check;
 pub mod exec;
-mod initiators;
 pub mod inventory;
 pub mod ipxe;
 pub mod iscsi;
@@ -24,7 +23,7 @@ mod wish;
 
 pub use carry_out::carry_out;
 pub use check::{check, check_against};
-pub use initiators::Initiators;
+pub use vocabulary::Initiators;
 pub use wish::Wish;
 
 use ::openstack::{Cloud, Settings};

@@ -23,7 +23,7 @@ impl<P: PowerDriver> Consoles<P> {
         &mut self,
         state: &ClusterState,
         leads: bool,
-        device: impl Fn(&Node) -> Result<Arc<P>, Refusal>,
+        device: impl Fn(&Arc<Node>) -> Result<Arc<P>, Refusal>,
     ) {
         let mut wanted = BTreeMap::new();
         for record in state.nodes.values().filter(|record| leads && record.node.has_console()) {

@@ -9,8 +9,8 @@ use crate::outside::Outside;
 use fencing::{Act, Look, PowerDriver, Urgency};
 use futures::future::join_all;
 use policies::{
-    Action, Check, ClusterState, DeviceCheck, Effect, Finding, Identity, LeaderEpoch, LogIndex, Millis, Node,
-    NodeId, Outcome, Permit, Power, ProviderId, Refusal, Seen, Wiring,
+    Action, Check, DeviceCheck, Effect, FenceLevel, Finding, Identity, Initiators, LeaderEpoch, LogIndex,
+    Means, Millis, Outcome, Permit, Power, Provider, Refusal, Seen,
 };
 use provisioning::Provider as _;
 use provisioning::inventory::Census;
@@ -94,8 +94,8 @@ impl<O: Outside> Executor<O> {
     }
 
     /// Brings an effect and its device together.
-    pub fn prepare(&self, state: &ClusterState, effect: Effect, limit: Millis) -> Job<O> {
-        let tool = self.tool(state, &effect.action);
+    pub fn prepare(&self, effect: Effect, means: Result<Means, Refusal>, limit: Millis) -> Job<O> {
+        let tool = means.and_then(|means| self.tool(means, &effect.action));
         let (store, leads) = (self.store.clone(), Arc::clone(&self.leads));
         let lease = Lease { store, leader: leads.load(Ordering::SeqCst), leads, effect };
         Job { lease, tool, limit: Duration::from_millis(limit.0) }
@@ -131,16 +131,15 @@ impl<O: Outside> Executor<O> {
         }
     }
 
-    /// A reader of the node's power at its first fencing level.
+    /// A reader of the node's power.
     ///
     /// # Errors
     /// [`Refusal::NotConfigured`] if the inventory names no device or its secret does not open.
     pub fn power_reader(
         &self,
-        state: &ClusterState,
-        node: &Node,
+        at: &FenceLevel,
     ) -> Result<impl Future<Output = Option<Power>> + Send + use<O>, Refusal> {
-        let driver = self.outside.power(state, node, 0)?;
+        let driver = self.outside.power(at)?;
         Ok(async move {
             let look = driver.look(Instant::now() + driver.look_max()).await;
             look.map(|look| look.power).inspect_err(|error| tracing::debug!(%error, "cannot read power")).ok()
@@ -150,12 +149,9 @@ impl<O: Outside> Executor<O> {
     /// A reader of each outlet of one fencing level.
     pub fn outlet_reader(
         &self,
-        state: &ClusterState,
-        node: &NodeId,
-        level: usize,
+        at: &FenceLevel,
     ) -> impl Future<Output = Result<Vec<Power>, Refusal>> + Send + use<O> {
-        let record = state.nodes.get(node).ok_or_else(|| Refusal::NotConfigured(format!("node {node}")));
-        let driver = record.and_then(|record| self.outside.power(state, &record.node, level));
+        let driver = self.outside.power(at);
         async move {
             let driver = driver?;
             Ok(driver.outlets(Instant::now() + driver.look_max()).await?)
@@ -166,12 +162,10 @@ impl<O: Outside> Executor<O> {
     /// nothing.
     pub fn looks(
         &self,
-        state: &ClusterState,
-        node: &Node,
+        levels: &[FenceLevel],
         deadline: Instant,
     ) -> impl Future<Output = Vec<Result<Look, Refusal>>> + Send + use<O> {
-        let drivers: Vec<_> =
-            (0..node.fencing.len()).map(|level| self.outside.power(state, node, level)).collect();
+        let drivers: Vec<_> = levels.iter().map(|at| self.outside.power(at)).collect();
         join_all(drivers.into_iter().map(move |driver| async move {
             let driver = driver?;
             Ok(driver.look(deadline.min(Instant::now() + driver.look_max())).await?)
@@ -181,15 +175,14 @@ impl<O: Outside> Executor<O> {
     /// Checks each fencing level of the node. Needs no lease, for it changes nothing.
     pub fn check_fence(
         &self,
-        state: &ClusterState,
-        node: &Node,
+        levels: &[FenceLevel],
         by_operator: bool,
     ) -> impl Future<Output = Vec<DeviceCheck>> + Send + use<O> {
         let deadline = Instant::now() + FENCE_CHECK_MAX;
         let mut checks = vec![];
-        for (level, device) in node.fencing.iter().enumerate() {
+        for (at, device) in levels.iter().filter_map(|at| Some((at, at.node.fencing.get(at.level)?))) {
             let (driver, device, identity) =
-                (self.outside.power(state, node, level), device.place(), node.identity_at(level));
+                (self.outside.power(at), device.place(), at.node.identity_at(at.level));
             if let (Ok(driver), true) = (&driver, by_operator) {
                 driver.retry_login(Urgency::Operator);
             }
@@ -206,15 +199,15 @@ impl<O: Outside> Executor<O> {
     /// Asks a provider for an object that a failover will need. Needs no lease, for it changes nothing.
     pub fn checker(
         &self,
-        state: &ClusterState,
         check: Check,
+        provider: &Provider,
+        expected: Initiators,
     ) -> impl Future<Output = (Check, Finding)> + Send + use<O> {
-        let provider = self.provider(state, check.provider());
-        let described = crate::initiators::described(state, &check);
+        let provider = self.outside.provider(provider);
         async move {
             let finding = match provider {
                 Ok(provider) => {
-                    provisioning::check_against(&provider, &check, &described, Instant::now() + CHECK_MAX)
+                    provisioning::check_against(&provider, &check, &expected, Instant::now() + CHECK_MAX)
                         .await
                 }
                 Err(refusal) => Finding::CannotTell(refusal.to_string()),
@@ -226,54 +219,32 @@ impl<O: Outside> Executor<O> {
     /// Asks a cloud what nodes it has, and what they have. Needs no lease, for it changes nothing.
     pub fn census(
         &self,
-        state: &ClusterState,
-        cloud: &ProviderId,
+        cloud: Result<Box<Provider>, Refusal>,
         deadline: Instant,
     ) -> impl Future<Output = Result<Census, String>> + Send + use<O> {
-        let provider = self.provider(state, cloud);
+        let provider = cloud.and_then(|cloud| self.outside.provider(&cloud));
         async move {
             let provider = provider.map_err(|refusal| refusal.to_string())?;
             provider.census(deadline).await.map_err(|error| policies::causes(&error))
         }
     }
 
-    fn provider(&self, state: &ClusterState, name: &ProviderId) -> Result<O::Provider, Refusal> {
-        let provider = state.providers.get(name);
-        self.outside.provider(provider.ok_or_else(|| Refusal::NotConfigured(format!("provider {name}")))?)
-    }
-
-    fn tool(&self, state: &ClusterState, action: &Action) -> Result<Tool<O>, Refusal> {
-        let record = state.nodes.get(action.node());
-        let node = record.map(|record| &record.node);
-        let node = node.ok_or_else(|| Refusal::NotConfigured(format!("node {}", action.node())))?;
-        let power = |level, act| {
-            // Outlets that are known not to power this node may power another.
-            let wrong = record.filter(|record| record.wiring(level) == Wiring::Wrong);
-            if let Some(why) = wrong.and_then(|record| record.distrust(level, clock::wall())) {
-                return Err(Refusal::NotConfigured(why));
+    fn tool(&self, means: Means, action: &Action) -> Result<Tool<O>, Refusal> {
+        let at = match means {
+            Means::Power(at) => at,
+            Means::Provider { provider, known_as } => {
+                return Ok(Tool::Provider { provider: self.outside.provider(&provider)?, known_as });
             }
-            let driver = self.outside.power(state, node, level)?;
-            Ok(Tool::Power { driver, identity: node.identity_at(level), act })
         };
-        match action {
-            Action::Diagnose { .. } => Ok(Tool::Diagnosis { driver: self.outside.power(state, node, 0)? }),
-            Action::ShutDown { .. } => power(0, Act::SoftOff),
-            Action::PowerOff { level, .. } => power(*level, Act::Off),
-            Action::PowerOn { .. } => power(0, Act::On),
-            Action::Interrupt { .. } => power(0, Act::Interrupt),
-            Action::Revoke { provider, .. }
-            | Action::ClosePort { provider, .. }
-            | Action::Snapshot { provider, .. }
-            | Action::Attach { provider, .. }
-            | Action::OpenPort { provider, .. }
-            | Action::AttachVif { provider, .. }
-            | Action::Claim { provider, .. }
-            | Action::Clean { provider, .. }
-            | Action::SetBoot { provider, .. } => {
-                let known_as = state.providers.get(provider).and_then(|it| node.known_to(it));
-                let known_as = known_as.map(str::to_owned);
-                Ok(Tool::Provider { provider: self.provider(state, provider)?, known_as })
-            }
-        }
+        let driver = self.outside.power(&at)?;
+        let act = match action {
+            Action::Diagnose { .. } => return Ok(Tool::Diagnosis { driver }),
+            Action::ShutDown { .. } => Act::SoftOff,
+            Action::PowerOff { .. } => Act::Off,
+            Action::PowerOn { .. } => Act::On,
+            Action::Interrupt { .. } => Act::Interrupt,
+            other => return Err(Refusal::NotConfigured(format!("a fence device cannot {other}"))),
+        };
+        Ok(Tool::Power { driver, identity: at.node.identity_at(at.level), act })
     }
 }

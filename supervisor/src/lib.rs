@@ -22,7 +22,6 @@ pub mod flight;
 pub mod guid;
 pub mod ingest;
 pub mod init;
-mod initiators;
 pub mod inspect;
 pub mod metrics;
 pub mod notices;

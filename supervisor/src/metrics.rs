@@ -12,7 +12,7 @@ mod readiness;
 mod zero;
 
 use policies::{
-    Action, ClusterState, Command, Coverage, LogIndex, MemberId, Millis, NodeState, Outcome, PlanId,
+    Action, ClusterState, Command, Coverage, LogIndex, MemberId, Millis, NodeState, Outcome, Owner, PlanId,
     Proposal, ProviderId, Step, View,
 };
 use prometheus::core::Collector;
@@ -247,10 +247,12 @@ impl Metrics {
                 self.ended(state, *plan, "replaced");
             }
             Step::Finish { plan, .. } => self.ended(state, *plan, "done"),
-            Step::CutAgain { node } => self.cut_again.with_label_values(&[node.as_str()]).inc(),
+            Step::Operate { owner: Owner::Node(node), action: Action::PowerOff { .. } }
+            | Step::CutAgain { node } => self.cut_again.with_label_values(&[node.as_str()]).inc(),
             Step::Stick { why: Some(_), .. } => self.failovers.with_label_values(&["stuck"]).inc(),
             Step::Stick { why: None, .. }
             | Step::Raise { .. }
+            | Step::Operate { .. }
             | Step::Intend { .. }
             | Step::Resolve { .. }
             | Step::Place { .. }

@@ -11,7 +11,9 @@ use fencing::agent::Outlets;
 use fencing::ironic::Ironic;
 use fencing::{Bmc, Driver, PowerDriver, ipmi};
 use openstack::NodeUuid;
-use policies::{ClusterState, FenceDevice, Node, NodeId, Probe, Provider, ProviderId, ProviderKind, Refusal};
+use policies::{
+    ClusterState, FenceDevice, FenceLevel, NodeId, Probe, Provider, ProviderId, ProviderKind, Refusal,
+};
 use provisioning::agent::Ports;
 use provisioning::{Backend, Us};
 use std::collections::BTreeMap;
@@ -31,7 +33,7 @@ pub trait Outside: Send + Sync + 'static {
     ///
     /// # Errors
     /// [`Refusal::NotConfigured`] if the inventory names no device or its secret does not open.
-    fn power(&self, state: &ClusterState, node: &Node, level: usize) -> Result<Arc<Self::Power>, Refusal>;
+    fn power(&self, at: &FenceLevel) -> Result<Arc<Self::Power>, Refusal>;
 
     /// Frees the BMC sessions that this member does not need: all of them unless it leads. Called every second.
     fn release_sessions(&self, _state: &ClusterState, _leads: bool) {}
@@ -112,9 +114,9 @@ impl Outside for Devices {
     type Power = Driver;
     type Provider = Backend;
 
-    fn power(&self, state: &ClusterState, node: &Node, level: usize) -> Result<Arc<Driver>, Refusal> {
-        let name = &node.name;
-        let device = node.fencing.get(level);
+    fn power(&self, at: &FenceLevel) -> Result<Arc<Driver>, Refusal> {
+        let (name, level) = (&at.node.name, at.level);
+        let device = at.node.fencing.get(level);
         let device =
             device.ok_or_else(|| Refusal::NotConfigured(format!("fencing level {} of {name}", level + 1)))?;
         let bmc = device.bmc().map(|bmc| self.bmc(name, level, bmc)).transpose()?;
@@ -124,7 +126,7 @@ impl Outside for Devices {
                 Driver::Agent(Outlets::new(agents.collect::<Result<_, _>>()?)?)
             }
             (FenceDevice::Ironic { provider, node, .. }, bmc) => {
-                let provider = state.providers.get(provider).ok_or_else(|| {
+                let provider = at.cloud.as_deref().ok_or_else(|| {
                     Refusal::NotConfigured(format!("provider {provider}, through which {name} is fenced"))
                 })?;
                 let node = node.parse::<NodeUuid>().map_err(not_configured)?;

@@ -4,6 +4,8 @@
 //! it never does: decide, or wait inside the loop. Work that takes time runs in a set of tasks that is watched: a
 //! panic in one of them ends the process, for half a supervisor is worse than none.
 
+mod outputs;
+
 use crate::consoles::Consoles;
 use crate::drift::{self, News, Rounds};
 use crate::executor::Executor;
@@ -19,8 +21,8 @@ use fencing::{Console, Look};
 use ha_agent::key::Key;
 use policies::watch::Limits;
 use policies::{
-    BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, NodeId, Output, Proposal, ProviderId,
-    Refusal, Report, View,
+    BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, NodeId, Output, Probe, Proposal,
+    ProviderId, Refusal, Report, View,
 };
 use provisioning::inventory::Census;
 use raft_store::{Store, StoreEvent, Tape};
@@ -107,6 +109,8 @@ struct Loop<O: Outside> {
     store: Store,
     ears: mpsc::Sender<ingest::Command>,
     poll: Poll,
+    /// Of the nodes in `poll`.
+    probes: BTreeMap<NodeId, Probe>,
     executor: Executor<O>,
     outside: Arc<O>,
     seal: Seal,
@@ -151,6 +155,7 @@ impl<O: Outside> Runtime<O> {
             store,
             ears,
             poll,
+            probes: BTreeMap::new(),
             executor,
             outside,
             seal,
@@ -264,8 +269,8 @@ impl<O: Outside> Loop<O> {
     fn poll(&mut self) {
         let now = clock::mono();
         for (node, limit) in self.poll.due(now) {
-            let Some(record) = self.engine.state().nodes.get(&node) else { continue };
-            let (outside, asked) = (Arc::clone(&self.outside), record.node.probe.clone());
+            let Some(asked) = self.probes.get(&node).cloned() else { continue };
+            let outside = Arc::clone(&self.outside);
             self.work(async move {
                 let answer = outside.ask(&asked, About::Work, 1, limit).await;
                 (answer == probe::Answer::Answers).then_some(Finding::Answered(node))
@@ -317,8 +322,9 @@ impl<O: Outside> Loop<O> {
     fn listen(&mut self) {
         let leads = self.engine.leads().is_some();
         self.outside.release_sessions(self.engine.state(), leads);
-        self.consoles
-            .tend(self.engine.state(), leads, |node| self.outside.power(self.engine.state(), node, 0));
+        self.consoles.tend(self.engine.state(), leads, |node| {
+            self.outside.power(&self.engine.state().fence_level(node, 0))
+        });
     }
 
     fn finish_member_change(&mut self) {
@@ -337,7 +343,7 @@ impl<O: Outside> Loop<O> {
             self.metrics.drift([]);
         }
         for cloud in self.rounds.due(self.engine.state(), leads, now) {
-            let census = self.executor.census(self.engine.state(), &cloud, now + drift::LOOK_MAX);
+            let census = self.executor.census(self.engine.state().provider(&cloud), now + drift::LOOK_MAX);
             let store = self.store.clone();
             self.work(async move {
                 let seen = drift::compare(&store, &cloud, census).await;
@@ -373,7 +379,7 @@ impl<O: Outside> Loop<O> {
                 }
             }
             Question::Census(cloud, deadline, answer) => {
-                let census = self.executor.census(self.engine.state(), &cloud, deadline);
+                let census = self.executor.census(self.engine.state().provider(&cloud), deadline);
                 self.work(async move {
                     drop(answer.send(census.await));
                     None
@@ -381,7 +387,7 @@ impl<O: Outside> Loop<O> {
             }
             Question::Power(node, deadline, answer) => {
                 let Some(record) = self.engine.state().nodes.get(&node) else { return };
-                let looks = self.executor.looks(self.engine.state(), &record.node, deadline);
+                let looks = self.executor.looks(&self.engine.state().fence_levels(&record.node), deadline);
                 self.work(async move {
                     drop(answer.send(looks.await));
                     None
@@ -418,146 +424,6 @@ impl<O: Outside> Loop<O> {
                 }
                 Err(error) => tracing::warn!(%from, %error, "cannot read a member's report"),
             }
-        }
-    }
-
-    fn carry_out(&mut self, output: Output) {
-        match output {
-            Output::Propose { ticket, command } => self.propose(ticket, command),
-            Output::Execute { effect, limit } => {
-                let job = self.executor.prepare(self.engine.state(), effect.clone(), limit);
-                let metrics = self.metrics.clone();
-                self.work(async move {
-                    let began = clock::mono();
-                    let outcome = Executor::carry_out(job).await;
-                    metrics.effect(&effect.action, &outcome, clock::mono().since(began));
-                    Some(Finding::Input(Input::Ended { token: effect.token, outcome }))
-                });
-            }
-            Output::Ask { node, silent, count, interval } => {
-                let Some(record) = self.engine.state().nodes.get(&node) else { return };
-                let interval = Duration::from_millis(interval.0);
-                let (outside, asked) = (Arc::clone(&self.outside), record.node.probe.clone());
-                let watchdog = asked
-                    .bmc_watchdog
-                    .then(|| self.outside.power(self.engine.state(), &record.node, 0).ok())
-                    .flatten();
-                self.work(async move {
-                    let answer = outside.ask(&asked, About::Kernel, count, interval);
-                    let answer = probe::with_watchdog(answer, watchdog, silent, interval * count).await;
-                    Some(Finding::Asked(node, answer))
-                });
-            }
-            Output::ReadPower { node } => self.read_power(node),
-            Output::ReadOutlets { node, level, ticket } => self.read_outlets(&node, level, ticket),
-            Output::CheckFence { node, by_operator } => self.check_fence(node, by_operator),
-            Output::Check(check) => {
-                let asked = self.executor.checker(self.engine.state(), check);
-                self.work(async move {
-                    let (check, finding) = asked.await;
-                    Some(Finding::Input(Input::Checked { check, finding }))
-                });
-            }
-            Output::Broadcast(report) => {
-                self.recorder.reports(clock::now(), report.doubt.is_some());
-                match serde_json::to_vec(&report) {
-                    Ok(bytes) if self.store.broadcast(&bytes) => {}
-                    Ok(bytes) => tracing::error!(bytes = bytes.len(), "a report is too large to be sent"),
-                    Err(error) => tracing::error!(%error, "cannot encode a report"),
-                }
-            }
-            Output::Watch { node, limits, pause } => self.watch(node, limits, pause),
-            Output::Unwatch { node } => {
-                self.poll.forget(&node);
-                self.unasked.remove(&node);
-                self.recorder.unwatched(clock::now(), &node);
-                self.tell_ears(ingest::Command::Forget { node });
-            }
-        }
-    }
-
-    fn propose(&mut self, ticket: u64, command: Command) {
-        let by = format!("member/{}", self.me);
-        let proposal = Proposal { at: clock::wall(), by, command };
-        let (store, metrics) = (self.store.clone(), self.metrics.clone());
-        self.work(async move {
-            let began = Instant::now();
-            let index: Option<LogIndex> = match store.propose(proposal).await {
-                Ok((index, Ok(_))) => {
-                    metrics.proposed("applied", began.elapsed());
-                    Some(index)
-                }
-                Ok((index, Err(rejected))) => {
-                    metrics.proposed("rejected", began.elapsed());
-                    tracing::info!(%rejected, "proposal rejected because the state has changed");
-                    Some(index)
-                }
-                Err(error) => {
-                    metrics.proposed("lost", began.elapsed());
-                    tracing::info!(%error, "proposal was not confirmed");
-                    None
-                }
-            };
-            Some(Finding::Input(Input::Answered { ticket, index }))
-        });
-    }
-
-    fn check_fence(&mut self, node: NodeId, by_operator: bool) {
-        let Some(record) = self.engine.state().nodes.get(&node) else { return };
-        let checks = self.executor.check_fence(self.engine.state(), &record.node, by_operator);
-        self.work(async move { Some(Finding::Input(Input::FenceChecked { node, levels: checks.await })) });
-    }
-
-    fn read_power(&mut self, node: NodeId) {
-        let Some(record) = self.engine.state().nodes.get(&node) else { return };
-        match self.executor.power_reader(self.engine.state(), &record.node) {
-            Ok(reader) if self.reading_power.insert(node.clone()) => self.work(async move {
-                let asked = clock::mono();
-                let power = reader.await;
-                Some(Finding::Input(Input::PowerRead { node, power, took: clock::mono().since(asked) }))
-            }),
-            Ok(_) => {}
-            // The fence check reports why. The last reading must not stand.
-            Err(refusal) => {
-                tracing::debug!(%node, %refusal, "cannot read power");
-                self.work(async {
-                    Some(Finding::Input(Input::PowerRead { node, power: None, took: Millis(0) }))
-                });
-            }
-        }
-    }
-
-    fn read_outlets(&mut self, node: &NodeId, level: usize, ticket: u64) {
-        let reader = self.executor.outlet_reader(self.engine.state(), node, level);
-        self.work(async move {
-            let asked = clock::mono();
-            let outlets =
-                reader.await.inspect_err(|error| tracing::debug!(%error, "cannot read outlets")).ok();
-            Some(Finding::Input(Input::OutletsRead { ticket, outlets, took: clock::mono().since(asked) }))
-        });
-    }
-
-    fn watch(&mut self, node: NodeId, limits: Limits, pause: Millis) {
-        let Some(record) = self.engine.state().nodes.get(&node) else { return };
-        let Some(sealed) = &record.node.agent_key else {
-            self.tell_ears(ingest::Command::Forget { node: node.clone() });
-            return self.poll.enroll(node, limits, pause, clock::mono());
-        };
-        self.poll.forget(&node);
-        match self.seal.open(Secret::AgentKey(&node), sealed) {
-            Err(error) => tracing::error!(%node, %error, "unusable agent_key; set it again"),
-            Ok(text) => match std::str::from_utf8(&text).unwrap_or_default().parse::<Key>() {
-                Ok(key) => self.tell_ears(ingest::Command::Enroll { node, key, limits }),
-                Err(error) => tracing::error!(%node, %error, "unusable agent_key; set it again"),
-            },
-        }
-    }
-
-    /// Tells the ingest, in order and without waiting.
-    fn tell_ears(&mut self, command: ingest::Command) {
-        if self.ears.try_send(command).is_err() {
-            // The queue holds every node of the largest cluster; it is full only if the ingest no longer works.
-            tracing::error!("the heartbeat receiver is not accepting commands");
         }
     }
 

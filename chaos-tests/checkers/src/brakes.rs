@@ -24,7 +24,10 @@ impl Checker for BrakesHold {
             Command::Lead { step: Step::Begin(decision) | Step::Replace { decision, .. }, .. } => {
                 begins(scene, decision)
             }
-            Command::Lead { step: Step::Intend { plan, .. }, .. } => self.acts(scene, *plan),
+            Command::Lead {
+                step: Step::Operate { owner: policies::Owner::Failover(plan), .. } | Step::Intend { plan, .. },
+                ..
+            } => self.acts(scene, *plan),
             _ => Ok(()),
         }
     }

@@ -65,7 +65,11 @@ impl Member {
         if let Step::Begin(decision) | Step::Replace { decision, .. } = step {
             return hash_of(&("plan", state.plans.len(), decision.from.as_str()));
         }
-        let Step::Intend { plan, action } = step else { return NAMELESS };
+        let (Step::Operate { owner: policies::Owner::Failover(plan), action }
+        | Step::Intend { plan, action }) = step
+        else {
+            return NAMELESS;
+        };
         let intents = state.plans.get(plan).map_or(&[][..], |plan| &plan.intents);
         let tries = intents.iter().filter(|intent| intent.action == *action).count();
         hash_of(&("intent", self.names.get(&plan.0), action.to_string(), tries))

@@ -149,7 +149,7 @@ impl World {
             Output::ReadPower { .. }
             | Output::ReadOutlets { .. }
             | Output::CheckFence { .. }
-            | Output::Check(_)
+            | Output::Check { .. }
             | Output::Ask { .. }
             | Output::Broadcast(_)
             | Output::Watch { .. }

@@ -79,7 +79,8 @@ fn moment(proposal: &Proposal, started: Wall) -> u64 {
     let half = DAY_MS / 2;
     let off = (proposal.at.0 + DAYS_MAX * DAY_MS + half).saturating_sub(started.0) % DAY_MS;
     let ms = (started.0 + off).saturating_sub(half);
-    let ended = !matches!(proposal.command, Command::Lead { step: Step::Intend { .. }, .. });
+    let ended =
+        !matches!(proposal.command, Command::Lead { step: Step::Operate { .. } | Step::Intend { .. }, .. });
     (ms + u64::from(ended)) * NS_PER_MS
 }
 

@@ -33,11 +33,23 @@ impl Engine {
         for node in self.polls.take_due(now) {
             self.read_power(&node, now, outputs);
         }
-        outputs.extend(self.memory.checks.due(now).into_iter().map(Output::Check));
-        let fences = self.memory.fences.due(&self.state, now).into_iter();
-        outputs.extend(fences.map(|(node, by_operator)| Output::CheckFence { node, by_operator }));
+        self.check(now, outputs);
         if passes {
             self.pass(leader, clocks, outputs);
+        }
+    }
+
+    /// Starts the checks of providers and fence devices that are due.
+    fn check(&mut self, now: Mono, outputs: &mut Vec<Output>) {
+        for check in self.memory.checks.due(now) {
+            let Ok(provider) = self.state.provider(check.provider()) else { continue };
+            let user = self.memory.checks.user_of(&check).and_then(|name| self.state.instances.get(name));
+            let expected = user.map(|user| self.state.initiators(user, &provider)).unwrap_or_default();
+            outputs.push(Output::Check { check, provider, expected });
+        }
+        for (node, by_operator) in self.memory.fences.due(&self.state, now) {
+            let levels = self.state.nodes.get(&node).map_or(vec![], |it| self.state.fence_levels(&it.node));
+            outputs.push(Output::CheckFence { node, levels, by_operator });
         }
     }
 
@@ -80,7 +92,7 @@ impl Engine {
         self.propose_all(commands, leader, outputs);
         for (effect, limit) in effects {
             self.memory.in_flight.insert(effect.token, None);
-            outputs.push(Output::Execute { effect, limit });
+            outputs.push(Output::Execute { means: self.state.means(&effect.action, wall), effect, limit });
         }
     }
 

@@ -4,7 +4,7 @@
 //! is the engine's memory. What it never does: decide or act; all that it wants of the body is to watch other nodes.
 
 use super::*;
-use crate::plan::Intent;
+use crate::plan::Plan;
 use crate::records::Record;
 use vocabulary::Action;
 
@@ -18,7 +18,7 @@ impl Engine {
         for plan in state.plans.values() {
             self.memory.enter(plan.id, plan.phase, now);
         }
-        for intent in all_intents(&state) {
+        for Operation { intent, .. } in state.operations() {
             let times = self.memory.intents.entry(intent.token).or_insert((now, None));
             if intent.end.is_some() {
                 times.1.get_or_insert(now);
@@ -57,6 +57,12 @@ impl Engine {
         if result.is_err() {
             return;
         }
+        if let Some(Operation { owner, .. }) = self.state.operation(index) {
+            self.memory.intents.insert(index, (now, None));
+            if let Owner::Failover(plan) = owner {
+                self.entered(now, plan);
+            }
+        }
         match proposal.command.unforced() {
             Command::TookOver { member, boot } if *member == self.me && *boot == self.boot => {
                 self.leads = Some(LeaderEpoch(index.0));
@@ -86,10 +92,8 @@ impl Engine {
             }
             // It begins with a fresh reading.
             Command::Drill { node, .. } => self.polls.set(node, Some(now)),
-            Command::ByHand { .. } => {
-                self.memory.intents.insert(index, (now, None));
-            }
-            Command::Note { .. }
+            Command::ByHand { .. }
+            | Command::Note { .. }
             | Command::Piece { last: false, .. }
             | Command::Forced { .. }
             | Command::Arm { .. }
@@ -112,16 +116,6 @@ impl Engine {
         match step {
             Step::Batch(steps) => steps.iter().for_each(|step| self.remember(now, index, step)),
             Step::Begin(_) | Step::Replace { .. } => self.entered(now, PlanId(index.0)),
-            Step::Drill { .. } | Step::Claim { .. } | Step::Clean { .. } | Step::CutAgain { .. } => {
-                self.memory.intents.insert(index, (now, None));
-            }
-            Step::Intend { plan, .. } => {
-                self.memory.intents.insert(index, (now, None));
-                self.entered(now, *plan);
-            }
-            Step::Keep { .. } => {
-                self.memory.intents.insert(index, (now, None));
-            }
             Step::Resolve { token, .. } => {
                 // One that still runs stays: it is not drained before it ends.
                 if self.memory.in_flight.get(token).is_some_and(Option::is_some) {
@@ -130,7 +124,7 @@ impl Engine {
                 if let Some(times) = self.memory.intents.get_mut(token) {
                     times.1 = Some(now);
                 }
-                let ended = self.state.ordered_by_hand(*token).map(|by_hand| &by_hand.intent.action);
+                let ended = self.state.operation(*token).map(|it| &it.intent.action);
                 if let Some(Action::Claim { node, .. }) = ended
                     && let Some(record) = self.state.nodes.get(node)
                 {
@@ -139,7 +133,12 @@ impl Engine {
             }
             Step::Place { plan, .. } => {
                 self.entered(now, *plan);
-                self.recheck(now);
+                // The spare is none any more, so its cloud is no longer asked whether it is free.
+                let nodes = self.state.plans.get(plan).into_iter().flat_map(Plan::nodes);
+                for record in nodes.filter_map(|node| self.state.nodes.get(node)) {
+                    self.memory.checks.taken(&record.node);
+                }
+                self.memory.fences.compare_soon(now);
             }
             Step::Judge { node, verdict, .. } => self.memory.judged(node, verdict, now),
             Step::Finish { plan, .. } => {
@@ -160,7 +159,17 @@ impl Engine {
                     self.memory.checks.ask_again(&record.node, now);
                 }
             }
-            Step::Raise { .. } | Step::Withhold { .. } | Step::Stick { .. } | Step::Lapse { .. } => {}
+            Step::Operate { .. }
+            | Step::Intend { .. }
+            | Step::Keep { .. }
+            | Step::CutAgain { .. }
+            | Step::Claim { .. }
+            | Step::Clean { .. }
+            | Step::Drill { .. }
+            | Step::Raise { .. }
+            | Step::Withhold { .. }
+            | Step::Stick { .. }
+            | Step::Lapse { .. } => {}
         }
         if self.memory.intents.len() > INTENTS_REMEMBERED_MAX {
             self.forget_intents();
@@ -177,7 +186,7 @@ impl Engine {
     /// Drops the times of intents whose plans are no longer kept.
     fn forget_intents(&mut self) {
         let state = &self.state;
-        let kept: BTreeSet<LogIndex> = all_intents(state).map(|intent| intent.token).collect();
+        let kept: BTreeSet<LogIndex> = state.operations().map(|it| it.intent.token).collect();
         self.memory.intents.retain(|token, _| kept.contains(token));
         self.memory.phases.retain(|plan, _| state.plans.contains_key(plan));
     }
@@ -224,8 +233,12 @@ impl Engine {
             write_stale_after: rules.write_stale_after,
             paths_min: rules.paths_min.unwrap_or(1),
         };
-        let can_be = node.agent_key.is_some() || !node.probe.is_empty();
-        can_be.then(|| Watched { limits, key: node.agent_key.clone(), pause: rules.probe_pause() })
+        let by = match &node.agent_key {
+            Some(key) => WatchedBy::Heartbeats(key.clone()),
+            None if node.probe.is_empty() => return None,
+            None => WatchedBy::Probes { probe: Box::new(node.probe.clone()), pause: rules.probe_pause() },
+        };
+        Some(Watched { limits, by })
     }
 
     fn rewatch(&mut self, node: &NodeId, outputs: &mut Vec<Output>) {
@@ -235,7 +248,7 @@ impl Engine {
                 outputs.push(Output::Watch {
                     node: node.clone(),
                     limits: wanted.limits,
-                    pause: wanted.pause,
+                    by: wanted.by.clone(),
                 });
                 self.watched.insert(node.clone(), wanted);
             }
@@ -256,12 +269,4 @@ impl Engine {
             self.memory.checks.describe(&self.state, now);
         }
     }
-}
-
-/// Of all plans, of what was ordered by hand, and of backups.
-fn all_intents(state: &ClusterState) -> impl Iterator<Item = &Intent> {
-    let by_hand = state.nodes.values().flat_map(|record| record.ordered());
-    let backups = state.instances.values().flat_map(|record| &record.backups);
-    let kept = backups.flat_map(|backup| &backup.intents);
-    state.plans.values().flat_map(|plan| &plan.intents).chain(by_hand).chain(kept)
 }

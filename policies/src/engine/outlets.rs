@@ -33,8 +33,13 @@ impl Engine {
                 for step in self.outlets.follow(&self.state, &self.memory, now.mono) {
                     self.propose(Command::Lead { leader, step }, outputs);
                 }
-                if let Some((node, level, ticket)) = self.outlets.due(now.mono) {
-                    outputs.push(Output::ReadOutlets { node, level, ticket });
+                if let Some((node, level, ticket)) = self.outlets.due(now.mono)
+                    && let Some(record) = self.state.nodes.get(&node)
+                {
+                    outputs.push(Output::ReadOutlets {
+                        at: self.state.fence_level(&record.node, level),
+                        ticket,
+                    });
                 }
                 self.outlets.release(&self.state, &self.memory, now)
             }

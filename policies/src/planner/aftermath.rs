@@ -4,12 +4,9 @@
 
 use super::*;
 use crate::memory::{LastPower, POWER_AGE_MAX};
+use crate::steps::errand;
 use crate::waiting::Subject;
 use vocabulary::Power;
-
-/// How long one effect watches a node being cleaned; it takes minutes to hours, and the next one goes on watching. Lower: more entries
-/// in the log. Higher: a watch that hangs is noticed later.
-pub(super) const CLEAN_WATCH_MAX: Millis = Millis(600_000);
 
 impl Desk<'_> {
     /// A quarantined node: whether it shows any life, and why it stays there.
@@ -81,15 +78,22 @@ impl Desk<'_> {
         if hands_off || record.node.fencing.is_empty() || record.is_ordered() {
             return;
         }
-        let step = Step::CutAgain { node: record.node.name.clone() };
+        let step = &errand::POWER_OFF;
         match record.power_offs().next_back() {
             Some(last) => self.again(record, last, record.power_offs().count(), step, wishes),
-            None => wishes.lead(self.leader, step),
+            None => self.run(step, record, wishes),
         }
     }
 
     /// The next try of a step, after a pause that grows with the tries before it.
-    fn again(&self, record: &NodeRecord, last: &Intent, tries: usize, step: Step, wishes: &mut Wishes) {
+    fn again(
+        &self,
+        record: &NodeRecord,
+        last: &Intent,
+        tries: usize,
+        step: &errand::Row,
+        wishes: &mut Wishes,
+    ) {
         let Some((_, policy)) = self.state.policy_of_node(&record.node.name) else { return };
         let pause = grown(policy.policy.fencing.retry_after, tries as u64);
         self.again_after(pause, record, last, step, wishes);
@@ -101,11 +105,11 @@ impl Desk<'_> {
         pause: Millis,
         record: &NodeRecord,
         last: &Intent,
-        step: Step,
+        step: &errand::Row,
         wishes: &mut Wishes,
     ) {
         if self.memory.ended_ago(last.token, self.now) >= pause {
-            return wishes.lead(self.leader, step);
+            return self.run(step, record, wishes);
         }
         let (step, last) = (last.action.to_string(), last.trouble().unwrap_or_else(|| "done".to_owned()));
         wishes.wait(Subject::Node(record.node.name.clone()), Waiting::Retrying { step, last });
@@ -117,16 +121,16 @@ impl Desk<'_> {
         let subject = Subject::Node(node.clone());
         let last = record.cleans().next_back();
         match (record.cleaner(), last) {
-            // It goes on with what else was ordered by hand.
+            // It goes on with the other errands.
             (Some(_), Some(last)) if last.end.is_none() => {}
             (Some(_), Some(last)) if !last.is_done() => {
-                self.again(record, last, record.cleans().count(), Step::Clean { node }, wishes);
+                self.again(record, last, record.cleans().count(), &errand::CLEAN, wishes);
             }
             (cleaner, last) => {
                 let planned = self.undrained(|_, intent| *intent.action.node() == node);
-                match (planned.or_else(|| self.undrained_by_hand(record, |_| true)), cleaner, last) {
+                match (planned.or_else(|| self.undrained_errand(record, |_| true)), cleaner, last) {
                     (Some(older), _, _) => wishes.wait(subject, older),
-                    (None, Some(_), None) => wishes.lead(self.leader, Step::Clean { node }),
+                    (None, Some(_), None) => self.run(&errand::CLEAN, record, wishes),
                     (None, _, _) => wishes.lead(self.leader, Step::Cleaned { node }),
                 }
             }

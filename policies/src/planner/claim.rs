@@ -4,8 +4,8 @@
 //! last claim, or begin more at once than a cloud's services answer soon.
 
 use super::{Desk, Wishes};
-use crate::command::Step;
 use crate::state::NodeRecord;
+use crate::steps::errand::CLAIM;
 use vocabulary::Millis;
 
 /// Claims that are under way at the same time. Lower: a new cluster with a thousand spares takes longer to have them. Higher: a cloud
@@ -31,15 +31,14 @@ impl Desk<'_> {
             if busy.len() + wishes.commands.len() - before >= CLAIMS_IN_FLIGHT_MAX {
                 return;
             }
-            let step = Step::Claim { node: record.node.name.clone() };
             match record.claims().next_back() {
-                None => wishes.lead(self.leader, step),
+                None => self.run(&CLAIM, record, wishes),
                 // What was read before it ended says nothing of it.
                 Some(last) if self.memory.ended_ago(last.token, self.now) <= age => {}
                 Some(last) => {
                     let failed = record.claims().rev().take_while(|claim| !claim.is_done()).count() as u64;
                     let pause = Millis(CLAIM_AGAIN.0.saturating_mul(failed.min(CLAIM_PAUSES_MAX)));
-                    self.again_after(pause, record, last, step, wishes);
+                    self.again_after(pause, record, last, &CLAIM, wishes);
                 }
             }
         }

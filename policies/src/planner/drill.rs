@@ -162,7 +162,7 @@ impl Desk<'_> {
                 (&record.state, &record.verdict),
                 (NodeState::Active { .. }, Verdict::Gray | Verdict::Failed(_))
             );
-            let cools = || record.drill.is_some() && self.undrained_by_hand(record, |_| true).is_some();
+            let cools = || record.drill.is_some() && self.undrained_errand(record, |_| true).is_some();
             is_sick && record.maintenance.is_none() || record.drilling().is_some() || cools()
         };
         self.state.armed.armed

@@ -7,6 +7,7 @@
 use super::{Desk, Wishes};
 use crate::plan::{Intent, Plan};
 use crate::policy::Policy;
+use crate::steps::failover::{CRASH_DUMP, DIAGNOSE, SNAPSHOT};
 use crate::waiting::{Subject, Waiting};
 use vocabulary::{Action, Millis, Outcome};
 
@@ -19,14 +20,14 @@ impl Desk<'_> {
 
     /// Reads why the node died, if the policy wants to know, and says whether its power must wait for that.
     fn diagnose(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) -> bool {
-        let action = self.state.diagnose_action(plan);
-        self.goes_before(plan, policy, action, policy.fencing.diagnose_max, wishes)
+        let action = DIAGNOSE.ready(self.state, plan).pop();
+        self.goes_before(plan, policy, action, (DIAGNOSE.limit)(plan, policy), wishes)
     }
 
     /// Interrupts the node's kernel, if the policy wants its crash dump, and says whether its power must wait for the dump.
     fn dump(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) -> bool {
-        let max = policy.fencing.crash_dump_max;
-        let Some(action) = self.state.crash_dump_action(plan).filter(|_| max > Millis(0)) else {
+        let max = (CRASH_DUMP.limit)(plan, policy);
+        let Some(action) = CRASH_DUMP.ready(self.state, plan).pop().filter(|_| max > Millis(0)) else {
             return false;
         };
         // What an operator interrupted shortly before dumps already, and a second interrupt would hit that.
@@ -44,7 +45,7 @@ impl Desk<'_> {
                 let why = Waiting::CrashDump { node: action.node().clone(), max };
                 wishes.wait(Subject::Plan(plan.id), why);
             }
-            Some(_) | None => self.take(plan, policy, &action, max, wishes),
+            Some(_) | None => self.take(plan, policy, &action, wishes),
         }
         true
     }
@@ -59,7 +60,7 @@ impl Desk<'_> {
         wishes: &mut Wishes,
     ) -> bool {
         let action = self.state.snapshot_before(plan, attach);
-        self.goes_before(plan, policy, action, policy.takeover.snapshot_max, wishes)
+        self.goes_before(plan, policy, action, (SNAPSHOT.limit)(plan, policy), wishes)
     }
 
     /// What goes before something else, is asked for once and has `max` for it, and whether the other must still wait for it.
@@ -78,7 +79,7 @@ impl Desk<'_> {
         if asked.is_some_and(|asked| self.memory.age(asked.token, self.now) >= max) {
             return false;
         }
-        self.take(plan, policy, &action, max, wishes);
+        self.take(plan, policy, &action, wishes);
         true
     }
 }

@@ -1,38 +1,41 @@
-//! What was ordered outside of failovers: by hand, and backups.
+//! Errands: operators' commands, backups, and what the cluster does to a node outside failovers.
 //!
 //! Why it exists: an order is done once, by the leadership that recorded it. What it never does: make a failover wait.
 
-use super::aftermath::CLEAN_WATCH_MAX;
 use super::{Desk, Wishes};
-use crate::command::Step;
+use crate::command::{Owner, Step};
 use crate::plan::Intent;
+use crate::policy::Policy;
 use crate::state::{InstanceRecord, NodeRecord};
+use crate::steps::errand::Row;
 use crate::waiting::{Subject, Waiting};
-use vocabulary::{Action, Doubt, Effect, Millis, Outcome};
+use vocabulary::{Doubt, Effect, Outcome};
 
 impl Desk<'_> {
-    /// What was ordered by hand.
-    pub(super) fn by_hand(&self, record: &NodeRecord, wishes: &mut Wishes) {
-        let policy = self.state.policy_of_node(&record.node.name);
-        let limit = policy.map(|(_, policy)| policy.policy.fencing.level_deadline);
-        let subject = Subject::Node(record.node.name.clone());
-        let is_cleaning = |intent: &&Intent| matches!(intent.action, Action::Clean { .. });
-        self.ordered(record.ordered().filter(|intent| !is_cleaning(intent)), &subject, limit, wishes);
-        self.ordered(record.ordered().filter(is_cleaning), &subject, Some(CLEAN_WATCH_MAX), wishes);
+    /// Begins the row's errand, if the table has one for this node.
+    pub(super) fn run(&self, row: &Row, record: &NodeRecord, wishes: &mut Wishes) {
+        if let Ok(due) = (row.due)(self.state, record, self.wall) {
+            self.operate(Owner::Node(record.node.name.clone()), &due.action, wishes);
+        }
+    }
+
+    pub(super) fn errands(&self, record: &NodeRecord, wishes: &mut Wishes) {
+        if record.is_ordered() {
+            let policy = self.state.policy_of_node(&record.node.name).map(|(_, it)| &it.policy);
+            self.ordered(record.ordered(), &Subject::Node(record.node.name.clone()), policy, wishes);
+        }
     }
 
     /// What is to be kept of an instance's volumes: all of them at once, for what is kept of one should not be much older than
     /// what is kept of the next.
     pub(super) fn back_up(&self, record: &InstanceRecord, wishes: &mut Wishes) {
         let Some(backup) = record.backing_up() else { return };
-        let policy = self.state.policies.get(&record.policy);
-        let limit = policy.map(|policy| policy.policy.backups.deadline);
+        let policy = self.state.policies.get(&record.policy).map(|it| &it.policy);
         let instance = &record.instance.name;
         for action in backup.left() {
-            let (instance, action) = (instance.clone(), action.clone());
-            wishes.lead(self.leader, Step::Keep { instance, action });
+            self.operate(Owner::Backup(instance.clone()), action, wishes);
         }
-        self.ordered(backup.intents.iter(), &Subject::Instance(instance.clone()), limit, wishes);
+        self.ordered(backup.intents.iter(), &Subject::Instance(instance.clone()), policy, wishes);
     }
 
     /// What was ordered outside of failovers is done by the leadership that recorded it, once; of another one's nobody knows
@@ -41,7 +44,7 @@ impl Desk<'_> {
         &self,
         intents: impl Iterator<Item = &'i Intent>,
         subject: &Subject,
-        limit: Option<Millis>,
+        policy: Option<&Policy>,
         wishes: &mut Wishes,
     ) {
         for intent in intents.filter(|intent| intent.end.is_none()) {
@@ -49,6 +52,7 @@ impl Desk<'_> {
             if self.memory.in_flight.contains_key(&token) || intent.leader == self.leader {
                 let steps = vec![action.to_string()];
                 wishes.wait(subject.clone(), Waiting::InFlight { steps });
+                let limit = Row::of(&action).zip(policy).map(|(row, policy)| (row.limit)(policy));
                 if let Some(limit) = limit.filter(|_| !self.memory.in_flight.contains_key(&token)) {
                     wishes.effects.push((Effect { token, plan: None, action }, limit));
                 }

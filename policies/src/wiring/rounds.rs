@@ -52,7 +52,7 @@ fn settles(state: &ClusterState, node: &NodeId) -> Millis {
 
 /// The node and level of a power-off through an agent.
 fn agents_off(state: &ClusterState, token: LogIndex) -> Option<(&NodeRecord, usize)> {
-    let action = &state.any_intent(token)?.action;
+    let action = &state.operation(token)?.intent.action;
     // A shutdown goes by the first level.
     let level = if let Action::PowerOff { level, .. } = action { *level } else { 0 };
     let record = state.nodes.get(action.node())?;

@@ -162,6 +162,15 @@ pub(crate) enum Verb {
     /// List, approve or cancel failovers.
     #[command(subcommand)]
     Failover(FailoverVerb),
+    /// List recent actions on BMCs, storage, switches and clouds, newest first.
+    #[command(after_help = "Example:\n  hactl operations --watch\n  hactl operations --limit 200 -o wide")]
+    Operations {
+        /// Maximum number of operations.
+        #[arg(long, default_value_t = 20)]
+        limit: usize,
+        #[command(flatten)]
+        watch: Watch,
+    },
     /// Explain why the cluster acted, or what it is waiting for.
     #[command(
         after_help = "Example:\n  hactl explain node-3 --watch\n  hactl explain instance/web\n  hactl explain f1234"

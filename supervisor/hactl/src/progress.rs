@@ -119,7 +119,7 @@ pub(crate) fn release(detail: &NodeDetail) -> Progress {
 /// Of `node power on|off` and `node nmi`, committed as `order`.
 pub(crate) fn by_hand(order: LogIndex, detail: &NodeDetail) -> Progress {
     let record = &detail.record;
-    let Some(by_hand) = record.by_hand.iter().find(|by_hand| by_hand.intent.token == order) else {
+    let Some(by_hand) = record.errands.iter().find(|by_hand| by_hand.intent.token == order) else {
         return Ended(
             vec![],
             format!("the request for {} is no longer on record; see `hactl events`", record.node.name),
@@ -353,10 +353,10 @@ mod tests {
         let mut node = mid_failover().facts().node(&name("n2")).unwrap();
         let action = Action::Interrupt { node: name("n2") };
         let intent = Intent { token: LogIndex(12), leader: LeaderEpoch(1), at: Wall(1), action, end: None };
-        node.record.by_hand = vec![ByHand { order: Order::new("admin", "hangs", Wall(1)), intent }];
+        node.record.errands = vec![Errand { order: Order::new("admin", "hangs", Wall(1)), intent }];
         assert_eq!(by_hand(LogIndex(12), &node), UnderWay(vec![]));
         let mut ended = |outcome| {
-            node.record.by_hand[0].intent.end = Some((outcome, Wall(2)));
+            node.record.errands[0].intent.end = Some((outcome, Wall(2)));
             by_hand(LogIndex(12), &node)
         };
         let done = Done(texts(&["interrupt n2 (NMI): done: accepted by the BMC"]));

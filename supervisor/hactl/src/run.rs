@@ -181,6 +181,10 @@ impl Session {
             Verb::Provider(verb) => self.provider(verb).await,
             Verb::Openstack(verb) => self.openstack(verb).await,
             Verb::Failover(verb) => self.failover(verb).await,
+            Verb::Operations { limit, watch } => {
+                let screen = |list: &Vec<_>, screen: &Screen| render::operations(list, screen);
+                self.show_or_watch(watch, &format!("/v1/operations?limit={limit}"), screen).await
+            }
             Verb::Explain { name, watch } => {
                 let path = match name.split_once('/') {
                     Some((kind, name)) => format!("/v1/explain/{}/{}", segment(kind), segment(name)),

@@ -116,6 +116,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("provider list", Answer("get", "/v1/providers")),
     ("spare add", Answer("post", "/v1/apply")),
     ("spare drill", Answer("post", "/v1/nodes/{name}/drill")),
+    ("operations", Answer("get", "/v1/operations")),
     ("spare list", Answer("get", "/v1/spares")),
     ("spare release", Answer("post", "/v1/nodes/{name}/release")),
     ("spare remove", Answer("delete", "/v1/nodes/{name}")),

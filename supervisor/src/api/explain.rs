@@ -6,7 +6,7 @@
 
 use crate::api::facts::Facts;
 use policies::{
-    Backup, ByHand, Decision, Evidence, InstanceId, Intent, NodeId, NodeRecord, Order, Outcome, Plan, PlanId,
+    Backup, Decision, Errand, Evidence, InstanceId, Intent, NodeId, NodeRecord, Order, Outcome, Plan, PlanId,
     Power, Seen, Start, Waiting, Wall,
 };
 use serde::{Deserialize, Serialize};
@@ -31,7 +31,7 @@ pub struct Explanation {
 /// One question and its answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Section {
-    /// `seen`, `judged`, `planned`, `attempted`, `proved`, `reached`, `done by hand`, `backed up`.
+    /// `seen`, `judged`, `planned`, `attempted`, `proved`, `reached`, `done by hand`, `done by the cluster`, `backed up`.
     pub question: String,
     /// What is recorded.
     pub lines: Vec<Line>,
@@ -90,8 +90,10 @@ fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
     let plan = facts.state.plans.values().rev().find(takes_part);
     let mut sections = vec![seen(facts, name), judged(record)];
     sections.extend(plan.map(planned).into_iter().flatten());
-    if !record.by_hand.is_empty() {
-        sections.push(section("done by hand", record.by_hand.iter().flat_map(by_hand).collect(), "nothing"));
+    for (question, manual) in [("done by hand", true), ("done by the cluster", false)] {
+        let errands = record.errands.iter().filter(|it| it.is_manual() == manual);
+        let lines: Vec<Line> = errands.flat_map(errand).collect();
+        sections.extend((!lines.is_empty()).then(|| section(question, lines, "nothing")));
     }
     let believed = facts.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
     let committed = record.withheld.as_slice();
@@ -288,7 +290,7 @@ fn decided(plan: &Plan) -> Vec<Line> {
     lines
 }
 
-fn by_hand(done: &ByHand) -> Vec<Line> {
+fn errand(done: &Errand) -> Vec<Line> {
     let Order { by, reason, at, .. } = &done.order;
     let mut lines = vec![Line::at(*at, format!("requested by {by}: {reason}"))];
     lines.extend(attempt(&done.intent));

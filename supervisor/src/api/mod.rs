@@ -22,6 +22,7 @@ mod inventory;
 mod join;
 mod members;
 mod openapi;
+mod operations;
 pub mod overview;
 mod policy;
 mod power;
@@ -45,6 +46,7 @@ pub use inventory::{DifferenceLine, FieldLine, How, ProviderInventory, RemarkLin
 pub(crate) use join::reply_to_joins;
 pub use members::{NewMember, Transfer};
 pub use openapi::description;
+pub use operations::OperationLine;
 pub use policy::{Became, Deleting, EffectivePolicy, OtherPolicy, Policing, PolicyVersion};
 pub use power::Powering;
 pub use problem::{Code, Problem};
@@ -146,6 +148,7 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/instances/{name}/backup", post(change::backup))
         .route("/v1/instances/{name}/approve", post(change::approve))
         .route("/v1/instances/{name}/policy", get(policy::effective))
+        .route("/v1/operations", get(operations::operations))
         .route("/v1/spares", get(spares::list))
         .route("/v1/providers", get(providers::list))
         .route("/v1/providers/{name}", delete(change::delete_provider))

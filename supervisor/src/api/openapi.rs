@@ -2,7 +2,7 @@
 
 use super::{
     answers, change, console, documents, enrol, events, explain, fence_check, flight, inventory, members,
-    policy, power, problem, providers, read, spares,
+    operations, policy, power, problem, providers, read, spares,
 };
 use axum::Json;
 use utoipa::OpenApi;
@@ -21,6 +21,7 @@ use utoipa::OpenApi;
         read::node,
         read::instances,
         read::instance,
+        operations::operations,
         spares::list,
         providers::list,
         inventory::compare,

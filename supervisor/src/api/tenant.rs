@@ -60,6 +60,7 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("POST", "/v1/instances/{name}/approve", Own),
     ("POST", "/v1/instances/{name}/backup", Own),
     ("GET", "/v1/instances/{name}/policy", Own),
+    ("GET", "/v1/operations", Closed),
     ("GET", "/v1/spares", Closed),
     ("GET", "/v1/providers", Closed),
     ("DELETE", "/v1/providers/{name}", Closed),

@@ -12,7 +12,7 @@ use super::world::{Inner, World};
 use checkers::{Deed, Fact};
 use fencing::{Act, DriverError, Look, PowerDriver, Weight};
 use policies::{
-    Check, ClusterState, Finding, Identity, LogIndex, MemberId, Millis, Node, NodeId, Permit, Power, Probe,
+    Check, FenceLevel, Finding, Identity, LogIndex, MemberId, Millis, NodeId, Permit, Power, Probe,
     ProbeFault, Provider, Refusal,
 };
 use provisioning::{ProviderError, State, Wish};
@@ -51,8 +51,8 @@ impl Outside for SimOutside {
     type Power = SimPower;
     type Provider = SimOutside;
 
-    fn power(&self, _state: &ClusterState, node: &Node, level: usize) -> Result<Arc<SimPower>, Refusal> {
-        let known = node.fencing.get(level).is_some();
+    fn power(&self, FenceLevel { node, level, .. }: &FenceLevel) -> Result<Arc<SimPower>, Refusal> {
+        let known = node.fencing.get(*level).is_some();
         let missing = || Refusal::NotConfigured(format!("fencing level {} of {}", level + 1, node.name));
         let power = SimPower { outside: self.clone(), node: node.name.clone() };
         known.then(|| Arc::new(power)).ok_or_else(missing)

@@ -376,7 +376,7 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
             });
             let spare = || Action::PowerOn { node: name("s1") };
             let chosen = (!actions.is_empty()).then(|| actions[action.of(actions.len())].clone());
-            lead(Step::Intend { plan: plan(at), action: chosen.unwrap_or_else(spare) })
+            lead(Step::Operate { owner: Owner::Failover(plan(at)), action: chosen.unwrap_or_else(spare) })
         }
         Want::Resolve { plan: at, intent, outcome: number } => {
             let intents = state.plans.get(&plan(at)).map_or(&[][..], |plan| &plan.intents);
@@ -428,7 +428,7 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
             Command::ByHand { node: node(at), hand, reason: reason() }
         }
         Want::ResolveByHand(at, number) => {
-            let newest = state.nodes.get(&node(at)).and_then(|record| record.by_hand.last());
+            let newest = state.nodes.get(&node(at)).and_then(|record| record.errands.last());
             match newest.map(|by_hand| &by_hand.intent) {
                 None => Command::Note { text: reason() },
                 Some(intent) => {
@@ -593,8 +593,8 @@ fn proof_comes_first(state: &ClusterState) -> Result<(), String> {
 /// in service.
 fn hands_keep_off(before: &ClusterState, state: &ClusterState) -> Result<(), String> {
     for (name, record) in &state.nodes {
-        let open: Vec<&ByHand> =
-            record.by_hand.iter().filter(|by_hand| by_hand.intent.end.is_none()).collect();
+        let open: Vec<&Errand> =
+            record.errands.iter().filter(|by_hand| by_hand.intent.end.is_none()).collect();
         holds!(open.len() <= 1, "two things are done to {name} by hand");
         let ordered_now = open.iter().find(|by_hand| by_hand.intent.token == state.applied);
         let (Some(ordered), Some(record)) = (ordered_now, before.nodes.get(name)) else { continue };

@@ -293,18 +293,19 @@ impl World {
                 let by = format!("member/{id}");
                 self.commit_in_turn(Event::Commit { from: id, ticket, command, by });
             }
-            Output::Execute { effect, limit } => self.execute(id, effect, limit),
-            Output::Ask { node, silent: _, count, interval } => {
+            Output::Execute { effect, limit, .. } => self.execute(id, effect, limit),
+            Output::Ask { node, count, interval, .. } => {
                 self.after(u64::from(count) * interval.0, Event::Asked { to: id, node });
             }
-            Output::Check(check) => self.checks.push((id, check)),
+            Output::Check { check, .. } => self.checks.push((id, check)),
             Output::CheckFence { node, .. } => self.after(30, Event::FenceChecked(id, node)),
-            Output::ReadPower { node } => self.after(30, Event::PowerRead { to: id, node }),
-            Output::ReadOutlets { node, level, ticket } => {
+            Output::ReadPower(at) => self.after(30, Event::PowerRead { to: id, node: at.node.name.clone() }),
+            Output::ReadOutlets { at, ticket } => {
+                let (node, level) = (at.node.name.clone(), at.level);
                 self.after(300, Event::OutletsRead { to: id, node, level, ticket });
             }
             Output::Broadcast(report) => self.broadcast(id, report),
-            Output::Watch { node, limits, pause: _ } => {
+            Output::Watch { node, limits, .. } => {
                 let now = self.clock(id).mono;
                 if let Some(member) = self.members.get_mut(&id) {
                     let slot = member.slots.iter().position(|other| *other == node);

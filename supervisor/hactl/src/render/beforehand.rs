@@ -17,7 +17,9 @@ pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -
     }
     let mut text = match new {
         true => format!("Policy {name} would be created.\n"),
-        false => format!("Policy {name} at version {version} protects {}.\n", counted(*instances, "instance")),
+        false => {
+            format!("Policy {name} at version {version} protects {}.\n", counted(*instances, "instance"))
+        }
     };
     let mut part = |title: &str, lines: Vec<String>| {
         if !lines.is_empty() {

@@ -5,7 +5,7 @@ use super::{Screen, Tone, counted, failovers, or_dash};
 use crate::archive::BundleContents;
 use crate::context::ContextDetail;
 use policies::{
-    Action, Backup, Because, BootDevice, ByHand, Event, FenceDevice, Intent, Order, Outcome, Power,
+    Action, Backup, Because, BootDevice, Errand, Event, FenceDevice, Intent, Order, Outcome, Power,
 };
 use std::collections::BTreeMap;
 use supervisor::api::answers::{
@@ -15,8 +15,8 @@ use supervisor::api::explain::{Explanation, outcome_text};
 use supervisor::api::{Became, EffectivePolicy, OtherPolicy, PolicyVersion};
 use supervisor::time;
 
-/// Orders by hand that `hactl node show` shows, the newest; `-o json` has all that are kept.
-const BY_HAND_SHOWN_MAX: usize = 5;
+/// Errands of each kind that `hactl node show` shows, the newest; `-o json` has all that are kept.
+const ERRANDS_SHOWN_MAX: usize = 5;
 
 const LABEL_WIDTH: usize = 13;
 /// Keeps events aligned that are printed one at a time, unless their names are long.
@@ -144,10 +144,10 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
         "Agent",
         if described.agent_key.is_some() { "key set" } else { "none; monitored by probes only" },
     );
-    sheet.lines(
-        "Manual",
-        record.by_hand.iter().rev().take(BY_HAND_SHOWN_MAX).map(|done| by_hand(done, screen)),
-    );
+    for (label, manual) in [("Manual", true), ("Automatic", false)] {
+        let errands = record.errands.iter().rev().filter(|it| it.is_manual() == manual);
+        sheet.lines(label, errands.take(ERRANDS_SHOWN_MAX).map(|done| errand(done, screen)));
+    }
     sheet.lines("Seen", detail.view.sights.iter().map(|(member, sight)| format!("{member}: {sight}")));
     if let Some((power, age)) = detail.view.power {
         let read = match power {
@@ -186,8 +186,8 @@ fn device(device: &FenceDevice) -> String {
     }
 }
 
-fn by_hand(done: &ByHand, screen: &Screen) -> String {
-    let ByHand { order: Order { by, reason, .. }, intent } = done;
+fn errand(done: &Errand, screen: &Screen) -> String {
+    let Errand { order: Order { by, reason, .. }, intent } = done;
     let end = intent.end.as_ref().map_or("in progress".to_owned(), |(outcome, _)| outcome_text(outcome));
     format!("{}  {} - {end}; {by}: {reason}", screen.at(intent.at), intent.action)
 }
@@ -385,6 +385,7 @@ pub(crate) fn explanation(explanation: &Explanation, screen: &Screen) -> String 
             "proved" => "Proof of fencing",
             "reached" => "Phases",
             "done by hand" => "Manual actions",
+            "done by the cluster" => "Automatic actions",
             "backed up" => "Last backup",
             other => other,
         };

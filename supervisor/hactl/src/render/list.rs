@@ -2,9 +2,11 @@
 
 use super::{Screen, Tone, or_dash};
 use crate::context::ContextDetail;
+use policies::Outcome;
 use policies::{After, Millis, NodeState, Verdict};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use supervisor::api::OperationLine;
 use supervisor::api::answers::{FailoverLine, InstanceLine, MemberLine, Members, NodeLine, PolicyDetail};
 use supervisor::api::facts::state_word;
 use supervisor::time;
@@ -116,6 +118,29 @@ pub(crate) fn failovers(failovers: &[FailoverLine], screen: &Screen) -> String {
     let last = if screen.wide { vec!["CAUSE", "WAITING"] } else { vec!["CAUSE"] };
     let headers = columns(screen, first, vec!["IN-PHASE-SINCE"], last);
     screen.table(&headers, failovers.iter().map(row).collect(), "No failovers yet.")
+}
+
+/// `hactl operations`.
+pub(crate) fn operations(operations: &[OperationLine], screen: &Screen) -> String {
+    let row = |OperationLine { owner, by, reason, intent }: &OperationLine| {
+        let result = match &intent.end {
+            None => screen.tint(Tone::Careful, "open"),
+            Some(_) if intent.is_unproven() => screen.tint(Tone::Careful, "unverified"),
+            Some(_) if intent.is_done() => "done".to_owned(),
+            Some((Outcome::Refused(_), _)) => screen.tint(Tone::Bad, "refused"),
+            Some(_) => screen.tint(Tone::Bad, "unknown"),
+        };
+        let first = vec![time::ago(intent.at, screen.now), owner.clone(), by.clone(), result];
+        let wide = vec![intent.token.to_string(), reason.clone(), or_dash(intent.trouble())];
+        columns(screen, first, wide, vec![intent.action.to_string()])
+    };
+    let headers = columns(
+        screen,
+        vec!["BEGAN", "FOR", "BY", "RESULT"],
+        vec!["TOKEN", "REASON", "ERROR"],
+        vec!["ACTION"],
+    );
+    screen.table(&headers, operations.iter().map(row).collect(), "No operations yet.")
 }
 
 /// `hactl member list`.

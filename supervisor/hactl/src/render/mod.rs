@@ -23,7 +23,7 @@ pub(crate) use detail::{
 pub(crate) use diff::{diff, import_columns, removed_keys};
 pub(crate) use fence::node_check;
 pub(crate) use inventory::{drift, import};
-pub(crate) use list::{contexts, failovers, instances, members, nodes, policies};
+pub(crate) use list::{contexts, failovers, instances, members, nodes, operations, policies};
 pub(crate) use live::{Live, live};
 pub(crate) use replay::{Replayed, replayed};
 pub(crate) use status::{stale_notice, status};

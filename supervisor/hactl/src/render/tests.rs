@@ -144,6 +144,11 @@ fn what_is_done_by_hand() {
     let outcome = Outcome::Done(Seen::OffTwice { already: false, took: Millis(340) });
     story.leads(92, Step::Resolve { token, outcome });
     story.then(94, "admin", order(Hand::PowerOn, "DIMMs are in"));
+    golden("operations", &operations(&supervisor::api::OperationLine::newest(&story.state, 4), &screen()));
+    let mut drilled = story.facts().node(&name("n3")).unwrap();
+    drilled.record.errands.iter_mut().for_each(|errand| errand.order.by = Order::CLUSTER.to_owned());
+    let shown = node(&drilled, &screen());
+    assert!(shown.contains("Automatic") && !shown.contains("Manual"), "{shown}");
     golden("node_show_by_hand", &node(&story.facts().node(&name("n3")).unwrap(), &screen()));
     let level = |device: &str, power: Option<&str>, guid: Option<&str>, trouble: Option<&str>| {
         let text = |text: Option<&str>| text.map(ToOwned::to_owned);

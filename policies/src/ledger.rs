@@ -1,0 +1,213 @@
+//! The ledger of operations: everything that was or is being done to the world, by token (R1, R8).
+//!
+//! Only this file begins or ends one. Each is stored in the record of its owner, as store format 1 and the API have it, and
+//! goes when that goes; `records.rs` keeps the index by token. What may begin is decided in `steps.rs`.
+
+use crate::apply::{Story, enter, instance_key, node_key, not_there, plan_keys};
+use crate::command::{Owner, Rejected};
+use crate::plan::{Intent, Phase, Plan};
+use crate::state::{Backup, ClusterState, Errand, InstanceRecord, NodeRecord, NodeState, Order};
+use crate::steps::Admitted;
+use vocabulary::plural::counted;
+use vocabulary::words::*;
+use vocabulary::{Action, Outcome};
+
+/// Tries of one step that a plan remembers; the others are only in the history. Bounds the snapshot.
+const TRIES_KEPT_MAX: usize = 40;
+/// Errands that a node's record keeps. Lower: a node that is switched that often within `power_effect_max` may be hit
+/// by a late copy of the first. Higher: a larger snapshot, and people do not read it.
+const ERRANDS_KEPT_MAX: usize = 20;
+
+/// One line of the ledger.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Operation<'a> {
+    pub owner: Owner,
+    /// Who wanted it and why; `None` for a step of a failover, whose decision says so.
+    pub order: Option<&'a Order>,
+    /// Token, leadership, action and end.
+    pub intent: &'a Intent,
+}
+
+fn of_plan(plan: &Plan) -> impl Iterator<Item = Operation<'_>> {
+    plan.intents.iter().map(|intent| Operation { owner: Owner::Failover(plan.id), order: None, intent })
+}
+
+fn of_node(record: &NodeRecord) -> impl Iterator<Item = Operation<'_>> {
+    let owner = || Owner::Node(record.node.name.clone());
+    record.errands.iter().map(move |it| Operation {
+        owner: owner(),
+        order: Some(&it.order),
+        intent: &it.intent,
+    })
+}
+
+fn of_instance(record: &InstanceRecord) -> impl Iterator<Item = Operation<'_>> {
+    let owner = || Owner::Backup(record.instance.name.clone());
+    record.backups.iter().flat_map(move |backup| {
+        backup.intents.iter().map(move |intent| Operation {
+            owner: owner(),
+            order: Some(&backup.order),
+            intent,
+        })
+    })
+}
+
+impl ClusterState {
+    /// The whole ledger, owner by owner.
+    pub fn operations(&self) -> impl Iterator<Item = Operation<'_>> {
+        let steps = self.plans.values().flat_map(of_plan);
+        steps
+            .chain(self.nodes.values().flat_map(of_node))
+            .chain(self.instances.values().flat_map(of_instance))
+    }
+
+    pub fn operation(&self, token: LogIndex) -> Option<Operation<'_>> {
+        let is_it = |operation: &Operation| operation.intent.token == token;
+        let step = self.plans.owner_of(token).and_then(|plan| of_plan(plan).find(is_it));
+        step.or_else(|| of_node(self.nodes.owner_of(token)?).find(is_it))
+            .or_else(|| of_instance(self.instances.owner_of(token)?).find(is_it))
+    }
+
+    /// True for an operation whose end is not recorded.
+    pub(crate) fn is_open(&self, token: LogIndex) -> bool {
+        self.operation(token).is_some_and(|operation| operation.intent.end.is_none())
+    }
+
+    /// Records that the action is about to be carried out, unless an earlier operation of the owner is in its way.
+    pub(crate) fn begin(
+        &mut self,
+        story: &mut Story,
+        action: &Action,
+        admitted: Admitted,
+    ) -> Result<(), Rejected> {
+        let (token, at) = (story.index, story.at);
+        let leader = self.leadership.map(|leadership| leadership.epoch).unwrap_or_default();
+        let intent = Intent { token, leader, at, action: action.clone(), end: None };
+        let (about, event) = match admitted {
+            Admitted::Failover { plan: id, enters } => {
+                let plan = self.plan_mut(id)?;
+                not_beside(plan.intents.iter().find(|it| it.action == *action && it.end.is_none()))?;
+                forget_tries(plan, action);
+                plan.intents.push(intent);
+                enter(plan, enters, at);
+                let about = plan_keys(plan);
+                if enters == Phase::Fencing {
+                    self.node_mut(action.node())?.state = NodeState::Fencing { plan: id };
+                }
+                (about, format!("failover {id}: {action}"))
+            }
+            Admitted::Node { order, event } => {
+                let record = self.node_mut(action.node())?;
+                not_beside(record.open().map(|errand| &errand.intent))?;
+                record.errands.push(Errand { order, intent });
+                record.errands.drain(..record.errands.len().saturating_sub(ERRANDS_KEPT_MAX));
+                (vec![node_key(action.node())], event)
+            }
+            Admitted::Backup { instance, id } => {
+                let backup = self.backup_mut(&instance, |backup| backup.id == id)?;
+                not_beside(backup.intents.iter().find(|it| it.action == *action))?;
+                backup.intents.push(intent);
+                (vec![instance_key(&instance)], format!("backup {id}: {action}"))
+            }
+        };
+        story.tell(&about, format!("{event} ({token})"));
+        Ok(())
+    }
+
+    pub(crate) fn resolve(
+        &mut self,
+        story: &mut Story,
+        token: LogIndex,
+        outcome: &Outcome,
+    ) -> Result<(), Rejected> {
+        let Operation { owner, intent, .. } =
+            self.operation(token).ok_or_else(|| not_there("intent", &token))?;
+        if intent.end.is_some() {
+            return Err(Rejected::EndedAlready { token });
+        }
+        let ended = Intent { end: Some((outcome.clone(), story.at)), ..intent.clone() };
+        let done = if ended.is_unproven() { "requested, but cannot be verified" } else { "done" };
+        let how = ended.trouble().map_or_else(|| done.to_owned(), |trouble| format!("failed: {trouble}"));
+        let event = format!("{} {how} ({token}, {})", ended.action, story.at.since(ended.at));
+        let end = |intent: &mut Intent| {
+            if intent.token == token {
+                intent.clone_from(&ended);
+            }
+        };
+        match owner {
+            Owner::Failover(id) => {
+                let plan = self.plan_mut(id)?;
+                plan.intents.iter_mut().for_each(end);
+                story.tell(&plan_keys(plan), format!("failover {id}: {event}"));
+            }
+            Owner::Node(node) => {
+                self.node_mut(&node)?.errands.iter_mut().for_each(|errand| end(&mut errand.intent));
+                story.tell(&[node_key(&node)], event);
+            }
+            Owner::Backup(name) => {
+                let backup = self.backup_mut(&name, |backup| backup.actions.contains(&ended.action))?;
+                backup.intents.iter_mut().for_each(end);
+                let (id, about) = (backup.id, [instance_key(&name)]);
+                story.tell(&about, format!("backup {id}: {event}"));
+                if backup.is_over() {
+                    let (kept, of) = (backup.kept(), counted(backup.actions.len(), "volume"));
+                    story.tell(&about, format!("backup {id} of {name} finished: {kept} of {of} saved"));
+                }
+            }
+        }
+        if let Action::Clean { node, .. } = &ended.action { self.cleaning_ended(story, node) } else { Ok(()) }
+    }
+
+    fn backup_mut(
+        &mut self,
+        of: &InstanceId,
+        is_it: impl Fn(&Backup) -> bool,
+    ) -> Result<&mut Backup, Rejected> {
+        let backup =
+            self.instances.get_mut(of).and_then(|record| record.backups.iter_mut().find(|it| is_it(it)));
+        backup.ok_or_else(|| not_there("such backup of", of))
+    }
+}
+
+impl Errand {
+    /// True if an operator sent this very command. A cleaning only follows from a release.
+    pub fn is_manual(&self) -> bool {
+        !self.order.is_own() && !matches!(self.intent.action, Action::Clean { .. })
+    }
+}
+
+impl NodeRecord {
+    /// What was begun outside failovers, oldest first.
+    pub(crate) fn ordered(&self) -> impl DoubleEndedIterator<Item = &Intent> {
+        self.errands.iter().map(|errand| &errand.intent)
+    }
+
+    pub(crate) fn power_offs(&self) -> impl DoubleEndedIterator<Item = &Intent> {
+        self.ordered().filter(|intent| matches!(intent.action, Action::PowerOff { .. }))
+    }
+
+    /// The errand under way. There is one at a time.
+    pub(crate) fn open(&self) -> Option<&Errand> {
+        self.errands.iter().find(|errand| errand.intent.end.is_none())
+    }
+
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.open().is_some()
+    }
+}
+
+fn not_beside(earlier: Option<&Intent>) -> Result<(), Rejected> {
+    earlier.map_or(Ok(()), |it| {
+        Err(Rejected::AlreadyIntended { action: it.action.to_string(), token: it.token })
+    })
+}
+
+/// Keeps the first and the newest tries of a step: the first tells how long it has been tried, and an older end is
+/// drained before a newer one.
+fn forget_tries(plan: &mut Plan, action: &Action) {
+    let tries = plan.intents.iter().enumerate().filter(|(_, intent)| intent.action == *action);
+    let places: Vec<usize> = tries.map(|(place, _)| place).collect();
+    if let Some(place) = places.get(1).filter(|_| places.len() >= TRIES_KEPT_MAX) {
+        plan.intents.remove(*place);
+    }
+}

@@ -1,0 +1,94 @@
+//! What the body needs to carry an output out, taken from the state when the output is decided.
+
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use std::sync::Arc;
+use vocabulary::words::*;
+use vocabulary::{Action, Initiators, Instance, Node, Provider, Refusal, Wiring};
+
+/// One fencing level of a node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FenceLevel {
+    pub node: Arc<Node>,
+    pub level: usize,
+    /// The cloud through which it is switched, if any.
+    pub cloud: Option<Box<Provider>>,
+}
+
+/// What carries an action out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Means {
+    Power(FenceLevel),
+    Provider {
+        provider: Box<Provider>,
+        /// The node's name at that provider.
+        known_as: Option<String>,
+    },
+}
+
+impl ClusterState {
+    pub fn fence_level(&self, node: &Arc<Node>, level: usize) -> FenceLevel {
+        let cloud = node.fencing.get(level).and_then(|device| self.provider(device.cloud()?).ok());
+        FenceLevel { node: Arc::clone(node), level, cloud }
+    }
+
+    pub fn fence_levels(&self, node: &Arc<Node>) -> Vec<FenceLevel> {
+        (0..node.fencing.len()).map(|level| self.fence_level(node, level)).collect()
+    }
+
+    /// # Errors
+    /// [`Refusal::NotConfigured`] if there is none of that name.
+    pub fn provider(&self, name: &ProviderId) -> Result<Box<Provider>, Refusal> {
+        let provider = self.providers.get(name).cloned().map(Box::new);
+        provider.ok_or_else(|| Refusal::NotConfigured(format!("provider {name}")))
+    }
+
+    pub(crate) fn means(&self, action: &Action, now: Wall) -> Result<Means, Refusal> {
+        let name = action.node();
+        let record = self.nodes.get(name).ok_or_else(|| Refusal::NotConfigured(format!("node {name}")))?;
+        // Outlets that are known not to power this node may power another.
+        let switch = |level| match record.distrust(level, now) {
+            Some(why) if record.wiring(level) == Wiring::Wrong => Err(Refusal::NotConfigured(why)),
+            Some(_) | None => Ok(Means::Power(self.fence_level(&record.node, level))),
+        };
+        match action {
+            Action::Diagnose { .. } => Ok(Means::Power(self.fence_level(&record.node, 0))),
+            Action::PowerOff { level, .. } => switch(*level),
+            Action::ShutDown { .. } | Action::PowerOn { .. } | Action::Interrupt { .. } => switch(0),
+            Action::Revoke { provider, .. }
+            | Action::ClosePort { provider, .. }
+            | Action::Snapshot { provider, .. }
+            | Action::Attach { provider, .. }
+            | Action::OpenPort { provider, .. }
+            | Action::AttachVif { provider, .. }
+            | Action::Claim { provider, .. }
+            | Action::Clean { provider, .. }
+            | Action::SetBoot { provider, .. } => {
+                let provider = self.provider(provider)?;
+                Ok(Means::Provider { known_as: record.node.known_to(&provider).map(str::to_owned), provider })
+            }
+        }
+    }
+
+    /// Whom the inventory expects at the instance's volumes. Nobody while a failover moves them.
+    pub(crate) fn initiators(&self, record: &InstanceRecord, provider: &Provider) -> Initiators {
+        let active = self.nodes.get(&record.node).filter(|it| matches!(it.state, NodeState::Active { .. }));
+        let Some(active) = active else { return Initiators::default() };
+        let named = |it: &NodeRecord| Some((it.node.name.clone(), it.node.known_to(provider)?.to_owned()));
+        let pool = self.policies.get(&record.policy).map(|it| &it.policy.spares.labels);
+        let in_pool = |it: &&NodeRecord| pool.into_iter().flatten().all(|label| has(it, label));
+        let spares = self.nodes.values().filter(|it| could_take(it, &record.instance)).filter(in_pool);
+        Initiators { active: named(active), spares: spares.filter_map(named).collect() }
+    }
+}
+
+/// By its description alone: its health may change before a failover.
+fn could_take(spare: &NodeRecord, instance: &Instance) -> bool {
+    matches!(spare.state, NodeState::Spare)
+        && !spare.cordoned
+        && instance.needs.iter().all(|label| has(spare, label))
+        && instance.requires.missing(&spare.capabilities()).is_none()
+}
+
+fn has(record: &NodeRecord, (key, value): (&String, &String)) -> bool {
+    record.node.labels.get(key) == Some(value)
+}

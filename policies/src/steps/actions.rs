@@ -1,0 +1,131 @@
+//! The concrete actions of a failover's steps: which node, volumes and ports. Their order is in `failover.rs`.
+
+use crate::plan::{Cause, Plan, Start, isolation};
+use crate::state::{ClusterState, InstanceRecord};
+use vocabulary::{Action, Millis, Network, NodeId, ProviderId, SnapshotName, Vlans, VolumeId};
+
+pub(super) fn shut_down(state: &ClusterState, plan: &Plan) -> Vec<Action> {
+    plan.decision.shutdown.map_or(vec![], |_| at_old_bmc(state, plan, |node| Action::ShutDown { node }))
+}
+
+/// A node that is moved by an order did not die.
+pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
+    match plan.decision.cause {
+        Cause::Ordered => vec![],
+        Cause::Silent | Cause::PowerOff | Cause::Gasped | Cause::GrayTooLong | Cause::DidNotStart => {
+            at_old_bmc(state, plan, |node| Action::Diagnose { node })
+        }
+    }
+}
+
+/// A kernel that reported its crash dumps by itself, and one that is off or was moved by an order has nothing to dump.
+pub(super) fn crash_dump(state: &ClusterState, plan: &Plan) -> Vec<Action> {
+    match plan.decision.cause {
+        Cause::Ordered | Cause::PowerOff | Cause::Gasped => vec![],
+        Cause::Silent | Cause::GrayTooLong | Cause::DidNotStart => {
+            at_old_bmc(state, plan, |node| Action::Interrupt { node })
+        }
+    }
+}
+
+fn at_old_bmc(state: &ClusterState, plan: &Plan, action: fn(NodeId) -> Action) -> Vec<Action> {
+    let from = state.nodes.get(&plan.decision.from).filter(|from| !from.node.fencing.is_empty());
+    Vec::from_iter(from.map(|from| action(from.node.name.clone())))
+}
+
+/// One for each fencing level.
+pub(super) fn power_offs(state: &ClusterState, node: &NodeId) -> Vec<Action> {
+    let levels = state.nodes.get(node).map_or(0, |record| record.node.fencing.len());
+    (0..levels).map(|level| Action::PowerOff { node: node.clone(), level }).collect()
+}
+
+pub(super) fn isolate(state: &ClusterState, plan: &Plan) -> Vec<Action> {
+    let instance = state.carried(plan).map(|record| &*record.instance);
+    state.nodes.get(&plan.decision.from).map_or(vec![], |from| isolation(&from.node, instance))
+}
+
+pub(super) fn restart(state: &ClusterState, plan: &Plan) -> Vec<Action> {
+    match (&plan.decision.spare, plan.decision.start) {
+        (Some(spare), Start::Kexec | Start::PowerCycle) => power_offs(state, spare),
+        (None, _) | (_, Start::PowerOn | Start::Deploy) => vec![],
+    }
+}
+
+impl ClusterState {
+    /// The instance whose volumes and networks the old node may still touch: the one that moves, or, for a plan that
+    /// only fences, the one that the node carries.
+    pub(crate) fn carried(&self, plan: &Plan) -> Option<&InstanceRecord> {
+        match &plan.decision.instance {
+            Some(instance) => self.instances.get(instance),
+            None => self.instance_on(&plan.decision.from),
+        }
+    }
+
+    /// Everything that gives the spare the instance's volumes, networks and boot source. A hot one that is told its boot source
+    /// goes on into it at once, so there that belongs to its start.
+    pub fn move_actions(&self, plan: &Plan) -> Vec<Action> {
+        let spare = plan.decision.spare.as_ref().and_then(|spare| self.nodes.get(spare));
+        let (Some(spare), Some(record)) = (spare, self.carried(plan)) else { return vec![] };
+        let (node, instance) = (&spare.node.name, &record.instance);
+        let volumes = instance.volumes.iter().zip(0..).map(|(volume, index)| Action::Attach {
+            node: node.clone(),
+            provider: volume.provider.clone(),
+            volume: volume.volume.clone(),
+            index,
+        });
+        let ports = instance.networks.iter().zip(&spare.node.ports).map(|(network, port)| {
+            let (node, provider, port) = (node.clone(), port.provider.clone(), port.port.clone());
+            match network {
+                Network::Vlans(Vlans { vlan, tagged, mac }) => {
+                    let (tagged, mac) = (tagged.clone(), mac.clone());
+                    Action::OpenPort { node, provider, port, vlan: *vlan, tagged, mac }
+                }
+                Network::Vif(vif) => Action::AttachVif { node, provider, port, vif: vif.clone() },
+            }
+        });
+        let boot = match plan.decision.start {
+            Start::PowerOn => self.boot_action(plan),
+            Start::Kexec | Start::PowerCycle | Start::Deploy => None,
+        };
+        volumes.chain(ports).chain(boot).collect()
+    }
+
+    /// What gives the spare the instance's boot source, if it has one.
+    pub(crate) fn boot_action(&self, plan: &Plan) -> Option<Action> {
+        let instance = &self.carried(plan)?.instance;
+        let boot = instance.boot.as_ref()?;
+        Some(Action::SetBoot {
+            node: plan.decision.spare.clone()?,
+            provider: boot.provider.clone(),
+            instance: instance.name.clone(),
+            image: boot.image.clone(),
+            epoch: plan.epoch,
+        })
+    }
+
+    /// What keeps the state of a volume before `attach` gives it to the spare, if the policy wants that and nobody may write
+    /// to it yet. What was asked for stays what it was, whatever the policy says by now (R1).
+    pub(crate) fn snapshot_before(&self, plan: &Plan, attach: &Action) -> Option<Action> {
+        let Action::Attach { node, provider, volume, index: _ } = attach else { return None };
+        if plan.tried(attach) {
+            return None;
+        }
+        let of_it = |at: &ProviderId, of: &VolumeId| (at, of) == (provider, volume);
+        let keeps_it = |action: &&Action| matches!(action, Action::Snapshot { provider: at, volume: of, .. } if of_it(at, of));
+        let asked = plan.intents.iter().map(|intent| &intent.action).find(keeps_it);
+        let takeover = &self.policies.get(&plan.decision.policy.0)?.policy.takeover;
+        let wanted = || Action::Snapshot {
+            node: node.clone(),
+            provider: provider.clone(),
+            volume: volume.clone(),
+            name: SnapshotName::Failover(plan.id),
+            keep: takeover.snapshots_kept,
+        };
+        asked.cloned().or_else(|| (takeover.snapshot_max > Millis(0)).then(wanted))
+    }
+
+    /// Each volume's snapshot.
+    pub fn snapshot_actions(&self, plan: &Plan) -> Vec<Action> {
+        self.move_actions(plan).iter().filter_map(|attach| self.snapshot_before(plan, attach)).collect()
+    }
+}

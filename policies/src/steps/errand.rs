@@ -1,0 +1,179 @@
+//! Operations outside failovers. Each is tried once, by the leadership that recorded it, and gives way to a failover.
+
+use super::Admitted;
+use crate::apply::{node_key, not_there, wrong_state};
+use crate::command::{Owner, Rejected};
+use crate::policy::Policy;
+use crate::state::{ClusterState, NodeRecord, NodeState, Order};
+use vocabulary::Action;
+use vocabulary::words::*;
+
+/// How long one effect watches a node being cleaned; it takes minutes to hours, and the next one goes on watching. Lower: more entries
+/// in the log. Higher: a watch that hangs is noticed later.
+const CLEAN_WATCH_MAX: Millis = Millis(600_000);
+
+pub(crate) struct Row {
+    is: fn(&Action) -> bool,
+    /// Whether the node's state allows it.
+    allows: fn(&NodeRecord, &Action) -> bool,
+    /// What the cluster would begin without an order.
+    pub(crate) due: fn(&ClusterState, &NodeRecord, Wall) -> Result<Due, Rejected>,
+    pub(crate) limit: fn(&Policy) -> Millis,
+}
+
+pub(crate) struct Due {
+    pub(crate) action: Action,
+    order: Order,
+    event: String,
+}
+
+const ROWS: &[&Row] = &[&POWER_ON, &POWER_OFF, &INTERRUPT, &CLAIM, &CLEAN, &SNAPSHOT];
+
+const POWER_ON: Row = Row {
+    is: |action| matches!(action, Action::PowerOn { .. }),
+    allows: |record, _| is_out_of_service(record),
+    due: only_on_order,
+    limit: |policy| policy.fencing.level_deadline,
+};
+
+pub(crate) const POWER_OFF: Row = Row {
+    is: |action| matches!(action, Action::PowerOff { .. }),
+    allows: |record, _| is_out_of_service(record) || matches!(record.state, NodeState::Quarantined { .. }),
+    due: cut_again,
+    limit: |policy| policy.fencing.level_deadline,
+};
+
+const INTERRUPT: Row = Row {
+    is: |action| matches!(action, Action::Interrupt { .. }),
+    allows: |record, _| matches!(record.state, NodeState::Spare | NodeState::Active { .. }),
+    due: only_on_order,
+    limit: |policy| policy.fencing.level_deadline,
+};
+
+/// A cloud gives what is free to whoever asks. We would deploy on somebody else's machine, and fence it should it not start.
+pub(crate) const CLAIM: Row = Row {
+    is: |action| matches!(action, Action::Claim { .. }),
+    allows: |record, action| record.claimer().as_ref() == Some(action),
+    due: |_, record, at| {
+        let action = record.claimer().ok_or_else(|| wrong_state(record, "a spare managed by a cloud"))?;
+        Ok(Due { event: format!("{action} as a spare"), action, order: Order::own("it is a spare", at) })
+    },
+    limit: |policy| policy.fencing.level_deadline,
+};
+
+pub(crate) const CLEAN: Row = Row {
+    is: |action| matches!(action, Action::Clean { .. }),
+    allows: |record, action| record.cleaner().as_ref() == Some(action),
+    due: |_, record, _| {
+        let (NodeState::Cleaning { order, .. }, Some(action)) = (&record.state, record.cleaner()) else {
+            return Err(wrong_state(record, "a released node managed by a cloud"));
+        };
+        Ok(Due { event: format!("{action}, released by {}", order.by), action, order: order.clone() })
+    },
+    limit: |_| CLEAN_WATCH_MAX,
+};
+
+/// One volume of a backup.
+const SNAPSHOT: Row = Row {
+    is: |action| matches!(action, Action::Snapshot { .. }),
+    allows: |_, _| true,
+    due: only_on_order,
+    limit: |policy| policy.backups.deadline,
+};
+
+impl Row {
+    pub(crate) fn of(action: &Action) -> Option<&'static Row> {
+        ROWS.iter().copied().find(|row| (row.is)(action))
+    }
+}
+
+fn allows(record: &NodeRecord, action: &Action) -> bool {
+    Row::of(action).is_some_and(|row| (row.allows)(record, action))
+}
+
+/// A node that carries an instance is switched only in maintenance, or the cluster would take it for failed.
+fn is_out_of_service(record: &NodeRecord) -> bool {
+    record.state == NodeState::Spare
+        || matches!(record.state, NodeState::Active { .. }) && record.maintenance.is_some()
+}
+
+fn only_on_order(_: &ClusterState, record: &NodeRecord, _: Wall) -> Result<Due, Rejected> {
+    Err(not_there("order for this operation on", &record.node.name))
+}
+
+/// A fenced node is on: it is switched off, by one level after the other.
+fn cut_again(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<Due, Rejected> {
+    let node = &record.node.name;
+    if !record.must_stay_off() {
+        state.no_plan_about(node)?;
+    }
+    let NodeState::Quarantined { .. } = record.state else { return Err(wrong_state(record, "quarantined")) };
+    let level = record.power_offs().count().checked_rem(record.node.fencing.len());
+    let level = level.ok_or_else(|| wrong_state(record, "a node with a fence device"))?;
+    let action = Action::PowerOff { node: node.clone(), level };
+    let order = Order::own("it is quarantined, and its power is on", at);
+    Ok(Due { event: format!("{node} is quarantined but powered on: {action}"), action, order })
+}
+
+/// Of what the cluster begins by itself.
+pub(super) fn admit(
+    state: &ClusterState,
+    record: &NodeRecord,
+    action: &Action,
+    at: Wall,
+) -> Result<Admitted, Rejected> {
+    let due = Row::of(action).map(|row| (row.due)(state, record, at)).transpose()?;
+    let due = due.filter(|due| due.action == *action).ok_or_else(|| not_there("reason to", action))?;
+    Ok(Admitted::Node { order: due.order, event: due.event })
+}
+
+/// Of an operator's command.
+pub(crate) fn admit_order(state: &ClusterState, action: &Action, order: Order) -> Result<Admitted, Rejected> {
+    state.no_plan_about(action.node())?;
+    let record = state.node(action.node())?;
+    if !allows(record, action) {
+        let wanted = match record.state {
+            NodeState::Active { .. } => {
+                "in maintenance; run `hactl node maintenance on` first, or move its instance with `hactl node drain`"
+            }
+            NodeState::Quarantined { .. } => "released; run `hactl node release` first",
+            NodeState::Spare
+            | NodeState::Reserved { .. }
+            | NodeState::Fencing { .. }
+            | NodeState::Cleaning { .. } => "a free spare; wait for that to finish (see `hactl node show`)",
+        };
+        return Err(wrong_state(record, wanted));
+    }
+    record.no_drill()?;
+    if record.node.fencing.is_empty() {
+        let why = "it has no fence device; add one under `fencing`".to_owned();
+        return Err(Rejected::BadValue { what: node_key(action.node()), why });
+    }
+    Ok(Admitted::Node { event: format!("{} asked to {action}: {}", order.by, order.reason), order })
+}
+
+/// Also while a failover runs: then it is not sent, and that is its end.
+pub(super) fn admit_snapshot(
+    state: &ClusterState,
+    instance: &InstanceId,
+    action: &Action,
+) -> Result<Admitted, Rejected> {
+    let record = state.instances.get(instance).ok_or_else(|| not_there("instance", instance))?;
+    let backup = record.backups.iter().find(|backup| backup.actions.contains(action));
+    let backup = backup.ok_or_else(|| not_there("backup with the step:", action))?;
+    Ok(Admitted::Backup { instance: instance.clone(), id: backup.id })
+}
+
+pub(super) fn wants(state: &ClusterState, owner: &Owner, action: &Action) -> bool {
+    let node = action.node();
+    let Some(record) = state.nodes.get(node).filter(|record| allows(record, action)) else { return false };
+    let is_undisturbed = state.plan_of_node(node).is_none();
+    match owner {
+        Owner::Failover(_) => false,
+        Owner::Node(_) => is_undisturbed || record.must_stay_off(),
+        Owner::Backup(name) => {
+            let stays = state.instances.get(name).is_some_and(|instance| instance.node == *node);
+            is_undisturbed && stays && state.plan_of_instance(name).is_none()
+        }
+    }
+}

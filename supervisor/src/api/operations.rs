@@ -1,0 +1,65 @@
+//! The ledger, for operators: what was or is being done to devices, for what, and on whose order.
+
+use super::ApiState;
+use axum::Json;
+use axum::extract::{Query, State};
+use policies::{Cause, ClusterState, Intent, Operation, Order, Owner};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use utoipa::{IntoParams, ToSchema};
+
+/// One action on a BMC, storage system, switch or cloud.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OperationLine {
+    /// `failover/ID`, `node/NAME`, or `instance/NAME` for a backup.
+    pub owner: String,
+    /// The user who ordered it, `the cluster`, or `an operator` for a requested failover (its events name the user).
+    pub by: String,
+    /// The reason of the order, or the cause of the failover.
+    pub reason: String,
+    /// Its `token`, `leader` epoch, start time (`at`), `action` and `end`.
+    #[schema(value_type = Object)]
+    pub intent: Intent,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Newest {
+    /// Maximum number of operations. Default: 100.
+    limit: Option<usize>,
+}
+
+/// Lists operations, newest first.
+#[utoipa::path(get, path = "/v1/operations", params(Newest), responses((status = 200, body = Vec<OperationLine>)))]
+pub(super) async fn operations(
+    State(state): State<ApiState>,
+    Query(Newest { limit }): Query<Newest>,
+) -> Json<Vec<OperationLine>> {
+    Json(OperationLine::newest(&state.store.read(Clone::clone), limit.unwrap_or(100)))
+}
+
+impl OperationLine {
+    pub fn newest(state: &ClusterState, limit: usize) -> Vec<OperationLine> {
+        let mut all = Vec::from_iter(state.operations());
+        all.sort_by_key(|operation| Reverse(operation.intent.token));
+        all.into_iter().take(limit).map(|operation| OperationLine::of(state, operation)).collect()
+    }
+
+    fn of(state: &ClusterState, Operation { owner, order, intent }: Operation) -> OperationLine {
+        let cause = state.plans.owner_of(intent.token).map(|plan| &plan.decision.cause);
+        let decider = if cause == Some(&Cause::Ordered) { "an operator" } else { Order::CLUSTER };
+        OperationLine {
+            owner: match owner {
+                Owner::Failover(id) => format!("failover/{id}"),
+                Owner::Node(name) => format!("node/{name}"),
+                Owner::Backup(name) => format!("instance/{name}"),
+            },
+            by: order.map_or(decider, |order| &order.by).to_owned(),
+            reason: order
+                .map(|order| order.reason.clone())
+                .or(cause.map(Cause::to_string))
+                .unwrap_or_default(),
+            intent: intent.clone(),
+        }
+    }
+}

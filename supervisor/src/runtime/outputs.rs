@@ -1,0 +1,143 @@
+//! Carries out what the engine wants. An output has all that is needed: nothing here looks at the engine or its state.
+
+use super::*;
+use policies::{FenceLevel, WatchedBy};
+
+impl<O: Outside> Loop<O> {
+    pub(super) fn carry_out(&mut self, output: Output) {
+        match output {
+            Output::Propose { ticket, command } => self.propose(ticket, command),
+            Output::Execute { effect, limit, means } => {
+                let job = self.executor.prepare(effect.clone(), means, limit);
+                let metrics = self.metrics.clone();
+                self.work(async move {
+                    let began = clock::mono();
+                    let outcome = Executor::carry_out(job).await;
+                    metrics.effect(&effect.action, &outcome, clock::mono().since(began));
+                    Some(Finding::Input(Input::Ended { token: effect.token, outcome }))
+                });
+            }
+            Output::Ask { node, probe: asked, watchdog, silent, count, interval } => {
+                let (outside, interval) = (Arc::clone(&self.outside), Duration::from_millis(interval.0));
+                let watchdog = watchdog.and_then(|at| outside.power(&at).ok());
+                self.work(async move {
+                    let answer = outside.ask(&asked, About::Kernel, count, interval);
+                    let answer = probe::with_watchdog(answer, watchdog, silent, interval * count).await;
+                    Some(Finding::Asked(node, answer))
+                });
+            }
+            Output::ReadPower(at) => self.read_power(&at),
+            Output::ReadOutlets { at, ticket } => self.read_outlets(&at, ticket),
+            Output::CheckFence { node, levels, by_operator } => {
+                let checks = self.executor.check_fence(&levels, by_operator);
+                self.work(async { Some(Finding::Input(Input::FenceChecked { node, levels: checks.await })) });
+            }
+            Output::Check { check, provider, expected } => {
+                let asked = self.executor.checker(check, &provider, expected);
+                self.work(async move {
+                    let (check, finding) = asked.await;
+                    Some(Finding::Input(Input::Checked { check, finding }))
+                });
+            }
+            Output::Broadcast(report) => {
+                self.recorder.reports(clock::now(), report.doubt.is_some());
+                match serde_json::to_vec(&report) {
+                    Ok(bytes) if self.store.broadcast(&bytes) => {}
+                    Ok(bytes) => tracing::error!(bytes = bytes.len(), "a report is too large to be sent"),
+                    Err(error) => tracing::error!(%error, "cannot encode a report"),
+                }
+            }
+            Output::Watch { node, limits, by } => self.watch(node, limits, by),
+            Output::Unwatch { node } => {
+                self.poll.forget(&node);
+                self.probes.remove(&node);
+                self.unasked.remove(&node);
+                self.recorder.unwatched(clock::now(), &node);
+                self.tell_ears(ingest::Command::Forget { node });
+            }
+        }
+    }
+
+    fn propose(&mut self, ticket: u64, command: Command) {
+        let by = format!("member/{}", self.me);
+        let proposal = Proposal { at: clock::wall(), by, command };
+        let (store, metrics) = (self.store.clone(), self.metrics.clone());
+        self.work(async move {
+            let began = Instant::now();
+            let index: Option<LogIndex> = match store.propose(proposal).await {
+                Ok((index, Ok(_))) => {
+                    metrics.proposed("applied", began.elapsed());
+                    Some(index)
+                }
+                Ok((index, Err(rejected))) => {
+                    metrics.proposed("rejected", began.elapsed());
+                    tracing::info!(%rejected, "proposal rejected because the state has changed");
+                    Some(index)
+                }
+                Err(error) => {
+                    metrics.proposed("lost", began.elapsed());
+                    tracing::info!(%error, "proposal was not confirmed");
+                    None
+                }
+            };
+            Some(Finding::Input(Input::Answered { ticket, index }))
+        });
+    }
+
+    fn read_power(&mut self, at: &FenceLevel) {
+        let node = at.node.name.clone();
+        match self.executor.power_reader(at) {
+            Ok(reader) if self.reading_power.insert(node.clone()) => self.work(async move {
+                let asked = clock::mono();
+                let power = reader.await;
+                Some(Finding::Input(Input::PowerRead { node, power, took: clock::mono().since(asked) }))
+            }),
+            Ok(_) => {}
+            // The fence check reports why. The last reading must not stand.
+            Err(refusal) => {
+                tracing::debug!(%node, %refusal, "cannot read power");
+                self.work(async {
+                    Some(Finding::Input(Input::PowerRead { node, power: None, took: Millis(0) }))
+                });
+            }
+        }
+    }
+
+    fn read_outlets(&mut self, at: &FenceLevel, ticket: u64) {
+        let reader = self.executor.outlet_reader(at);
+        self.work(async move {
+            let asked = clock::mono();
+            let outlets =
+                reader.await.inspect_err(|error| tracing::debug!(%error, "cannot read outlets")).ok();
+            Some(Finding::Input(Input::OutletsRead { ticket, outlets, took: clock::mono().since(asked) }))
+        });
+    }
+
+    fn watch(&mut self, node: NodeId, limits: Limits, by: WatchedBy) {
+        let sealed = match by {
+            WatchedBy::Heartbeats(sealed) => sealed,
+            WatchedBy::Probes { probe, pause } => {
+                self.tell_ears(ingest::Command::Forget { node: node.clone() });
+                self.probes.insert(node.clone(), *probe);
+                return self.poll.enroll(node, limits, pause, clock::mono());
+            }
+        };
+        self.probes.remove(&node);
+        self.poll.forget(&node);
+        match self.seal.open(Secret::AgentKey(&node), &sealed) {
+            Err(error) => tracing::error!(%node, %error, "unusable agent_key; set it again"),
+            Ok(text) => match std::str::from_utf8(&text).unwrap_or_default().parse::<Key>() {
+                Ok(key) => self.tell_ears(ingest::Command::Enroll { node, key, limits }),
+                Err(error) => tracing::error!(%node, %error, "unusable agent_key; set it again"),
+            },
+        }
+    }
+
+    /// Tells the ingest, in order and without waiting.
+    fn tell_ears(&mut self, command: ingest::Command) {
+        if self.ears.try_send(command).is_err() {
+            // The queue holds every node of the largest cluster; it is full only if the ingest no longer works.
+            tracing::error!("the heartbeat receiver is not accepting commands");
+        }
+    }
+}
