@@ -4,7 +4,7 @@
 //! between them checked once, before anything is opened.
 //! What it never does: read files or environment variables. The supervisor parses; this crate only checks.
 
-use policies::{MemberId, Millis};
+use policies::{Level, MemberId, Millis};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -41,9 +41,9 @@ pub struct Tls {
 
 /// Election, lease and time limits.
 ///
-/// With the defaults a dead leader is replaced 0.7 s to 1.0 s after its last heartbeat: followers first wait out its lease
+/// With the defaults a silent leader is replaced 0.7 s to 1.0 s after its last heartbeat: followers first wait out its lease
 /// (`election_max`), then a random time between `election_min` and `election_max`, rounded up to openraft's tick
-/// (1.5 heartbeats).
+/// (1.5 heartbeats). One whose process has ended is replaced after `election_min` (`succession.rs`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     /// Between two heartbeats, and the time limit of one append or heartbeat call. openraft looks at its clock every
@@ -118,7 +118,7 @@ impl Config {
     /// The part that is not about this machine.
     pub(crate) fn settings(&self) -> Settings {
         let (me, cluster) = (self.me, self.cluster.clone());
-        Settings { me, cluster, timing: self.timing, snapshots: self.snapshots }
+        Settings { me, cluster, timing: self.timing, snapshots: self.snapshots, supports: Level::NEWEST }
     }
 }
 
@@ -133,6 +133,8 @@ pub struct Settings {
     pub timing: Timing,
     /// See [`Config::snapshots`].
     pub snapshots: Snapshots,
+    /// The highest cluster level that it announces.
+    pub supports: Level,
 }
 
 impl Settings {

@@ -181,6 +181,9 @@ pub(crate) struct Hello {
     /// The highest cluster level that the sender supports; 0 from a program that names none.
     #[serde(default)]
     pub(crate) level: u32,
+    /// The longest lease that the sender takes as a leader; absent from a program that names none.
+    #[serde(default)]
+    pub(crate) lease_ms: Option<u64>,
     pub(crate) protocol: u32,
     pub(crate) cluster: String,
     /// Who speaks; must match the certificate.
@@ -338,7 +341,7 @@ mod tests {
 
         #[test]
         fn a_damaged_hello_never_panics(at in 0_usize..100, to in any::<u8>(), cluster in ".{0,40}") {
-            let hello = Hello { level: 2, protocol: PROTOCOL, cluster, member: 3, store: 7, purpose: Purpose::Append };
+            let hello = Hello { level: 2, lease_ms: Some(250), protocol: PROTOCOL, cluster, member: 3, store: 7, purpose: Purpose::Append };
             let mut frame = Frame::json(Kind::Hello, 0, &hello).unwrap();
             prop_assert_eq!(&frame.parse::<Hello>().unwrap(), &hello);
             if let Some(byte) = frame.body.get_mut(at) {

@@ -11,6 +11,7 @@
 //! `election_max` again ([`crate::gate`]). We, too, refuse to vote while a lease that we handed out lasts. Every
 //! electing quorum shares a voter with the quorum that acknowledged, so nobody is elected before the send time plus
 //! `election_max`; the lease is the shorter `election_min`, less the difference of two clocks' rates.
+//! A voter may campaign sooner, but never within the `election_min` that we named to it ([`crate::succession`]).
 //! Voters measure with CLOCK_MONOTONIC, which stands still in suspend and so only lengthens their promise; the leader
 //! measures with CLOCK_BOOTTIME, which does not.
 

@@ -25,6 +25,7 @@
 #[cfg(test)]
 extern crate self as raft_store;
 
+mod backlog;
 mod clock;
 #[cfg(test)]
 #[path = "../tests/all/common.rs"]
@@ -53,6 +54,7 @@ mod peers;
 mod real;
 mod seal;
 mod store;
+mod succession;
 #[cfg(test)]
 mod tests;
 mod tls_wire;

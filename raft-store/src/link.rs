@@ -9,7 +9,7 @@ use crate::frame::{
 };
 use crate::ground::{Stream, Wire};
 use crate::peers::Acquaintances;
-use policies::{Level, MemberId, Millis};
+use policies::{MemberId, Millis};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -55,6 +55,7 @@ pub(crate) struct Route {
     pub(crate) me: MemberId,
     pub(crate) cluster: String,
     pub(crate) store: u64,
+    pub(crate) lease: Millis,
     pub(crate) wire: Arc<dyn Wire>,
     pub(crate) acquaintances: Arc<Acquaintances>,
     /// A connection attempt, or one write, may take this long.
@@ -167,7 +168,8 @@ async fn refuse_until(end: Instant, route: &Route, why: &str, jobs: &mut mpsc::R
 pub(crate) async fn connect(route: &Route) -> io::Result<Box<dyn Stream>> {
     let mut stream = route.wire.dial(route.peer.0, &route.address).await?;
     let hello = Hello {
-        level: Level::NEWEST.into(),
+        level: route.acquaintances.ours.into(),
+        lease_ms: Some(route.lease.0),
         protocol: PROTOCOL,
         cluster: route.cluster.clone(),
         member: route.me.0,

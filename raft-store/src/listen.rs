@@ -6,6 +6,7 @@
 //! What it never does: trust a leader or candidate that speaks for somebody else.
 
 use crate::clock::boottime;
+use crate::config::Timing;
 use crate::frame::{
     self, Append, Appended, Ballot, Campaign, Chunk, FRAME_BYTES_MAX, Frame, HELLO_BYTES_MAX, Hello, Kind,
     PROTOCOL, Purpose, Refusal, SNAPSHOT_BYTES_MAX, Voted, Welcome,
@@ -16,10 +17,11 @@ use crate::identity::Identity;
 use crate::inbox::Inbox;
 use crate::peers::Acquaintances;
 use crate::store::StoreEvent;
+use crate::succession;
 use crate::types::{Entry, LogId, Types, Vote};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest};
 use openraft::{Raft, Snapshot, TokioInstant};
-use policies::{Level, MemberId, Millis, causes};
+use policies::{MemberId, Millis, causes};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,8 +46,7 @@ pub(crate) struct Service {
     pub(crate) acquaintances: Arc<Acquaintances>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) events: mpsc::UnboundedSender<StoreEvent>,
-    /// How long a member that heard its leader does not campaign, not even when asked.
-    pub(crate) promise: Millis,
+    pub(crate) timing: Timing,
     /// Held for reading while openraft hears a leader, and for writing while it is decided whether to campaign.
     pub(crate) hearing: RwLock<()>,
 }
@@ -128,8 +129,19 @@ fn is_goodbye(error: &io::Error) -> bool {
 async fn connection(service: &Service, knock: Knock) -> io::Result<()> {
     let late = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out");
     let welcomed = timeout(HANDSHAKE_LIMIT, handshake(service, knock)).await.map_err(late)??;
-    let (mut stream, hello) = welcomed;
-    let mut session = Session { service, peer: hello.member, receiving: Vec::new() };
+    let (stream, hello) = welcomed;
+    let mut session = Session { service, peer: hello.member, led: None, receiving: Vec::new() };
+    let ended = serve(&mut session, stream, &hello).await;
+    if let (Purpose::Heartbeat, Some(leader), Some(lease)) = (hello.purpose, session.led, hello.lease_ms)
+        && !service.acquaintances.cluster_level().is_first()
+        && let Err(why) = session.succeed(leader, Millis(lease)).await
+    {
+        tracing::debug!(%why, "no early election after a leader's connection closed");
+    }
+    ended
+}
+
+async fn serve(session: &mut Session<'_>, mut stream: Box<dyn Stream>, hello: &Hello) -> io::Result<()> {
     let idle = |_elapsed| io::Error::new(io::ErrorKind::UnexpectedEof, "idle");
     loop {
         let frame = timeout(IDLE_LIMIT, frame::read(&mut stream, FRAME_BYTES_MAX)).await.map_err(idle)??;
@@ -155,7 +167,7 @@ async fn handshake(service: &Service, knock: Knock) -> io::Result<(Box<dyn Strea
     let first = frame::read(&mut stream, HELLO_BYTES_MAX).await?;
     match check_hello(service, &proven, &first).await {
         Ok(hello) => {
-            let welcome = Welcome { level: Level::NEWEST.into(), store: service.identity.store };
+            let welcome = Welcome { level: service.acquaintances.ours.into(), store: service.identity.store };
             let frame = Frame::json(Kind::Welcome, 0, &welcome).map_err(io::Error::other)?;
             frame::write(&mut stream, &frame).await?;
             Ok((stream, hello))
@@ -191,6 +203,8 @@ async fn check_hello(service: &Service, proven: &Proven, first: &Frame) -> Resul
 struct Session<'a> {
     service: &'a Service,
     peer: u64,
+    /// The leadership under which the peer last called on this connection.
+    led: Option<Vote>,
     /// The pieces of a snapshot so far.
     receiving: Vec<u8>,
 }
@@ -229,8 +243,9 @@ impl Session<'_> {
         if vote.member == self.peer { Ok(()) } else { Err(Refused::NotItself(MemberId(self.peer))) }
     }
 
-    async fn append(&self, append: Append) -> Result<Appended, Refused> {
+    async fn append(&mut self, append: Append) -> Result<Appended, Refused> {
         self.must_be_of_peer(append.vote)?;
+        self.led = Some(append.vote);
         let request = AppendEntriesRequest {
             vote: append.vote.into(),
             prev_log_id: append.previous.map(openraft::LogId::from),
@@ -287,20 +302,41 @@ impl Session<'_> {
     }
 
     /// The leader hands its leadership to us. The request may come late, after that leader went on to lead: then we
-    /// have promised again, and campaigning would break its lease. While this is decided openraft hears no leader,
-    /// and its queue is in order, so nothing is promised between the look and the campaign.
+    /// have promised again, and campaigning would break its lease.
     async fn campaign(&self, campaign: Campaign) -> Result<(), Refused> {
         self.must_be_of_peer(campaign.vote)?;
+        self.campaign_after(campaign.vote, Duration::from_millis(self.service.timing.election_max.0)).await
+    }
+
+    /// Campaigns in our turn, unless a leader is heard until then.
+    async fn succeed(&self, leader: Vote, lease: Millis) -> Result<(), Refused> {
+        let timing = self.service.timing;
+        let turn = succession::turn(&self.service.raft, leader, lease, timing.heartbeat);
+        let Some(turn) = turn.filter(|_| lease <= timing.election_max) else { return Ok(()) };
+        // The leader's last calls on its other connections may arrive after this one has closed.
+        let closed = tokio::time::Instant::now();
+        loop {
+            match self.campaign_after(leader, turn).await {
+                Err(Refused::Promised(ago)) if closed.elapsed() < 2 * turn => {
+                    tokio::time::sleep(turn.saturating_sub(ago)).await;
+                }
+                done => return done,
+            }
+        }
+    }
+
+    /// Campaigns if we follow `leader` and have not heard it for so long. While this is decided openraft hears no leader,
+    /// and its queue is in order, so nothing is promised between the look and the campaign.
+    async fn campaign_after(&self, leader: Vote, promise: Duration) -> Result<(), Refused> {
         let _deaf = self.service.hearing.write().await;
         let look = |state: &openraft::RaftState<_, _, TokioInstant>| {
             (Vote::from(*state.vote_ref()), state.vote_last_modified().map(|heard| heard.elapsed()))
         };
         let (newest, heard) =
             self.service.raft.with_raft_state(move |state| look(state)).await.map_err(core)?;
-        if newest != campaign.vote {
+        if newest != leader {
             return Err(Refused::OldLeader);
         }
-        let promise = Duration::from_millis(self.service.promise.0);
         match heard {
             Some(ago) if ago < promise => Err(Refused::Promised(ago)),
             Some(_) | None => self.service.raft.trigger().elect().await.map_err(core),

@@ -47,13 +47,19 @@ pub(crate) struct Acquaintances {
     known: tokio::sync::Mutex<BTreeMap<u64, u64>>,
     /// What each member supported at its last handshake. Not on disk: its program may be another by our next start.
     levels: Mutex<BTreeMap<MemberId, Level>>,
+    /// The highest level that we announce.
+    pub(crate) ours: Level,
     state: Shared,
 }
 
 impl Acquaintances {
-    pub(crate) fn open(disk: Arc<Disk>, state: Shared) -> Result<Acquaintances, DiskError> {
+    pub(crate) fn open(disk: Arc<Disk>, state: Shared, ours: Level) -> Result<Acquaintances, DiskError> {
         let known = tokio::sync::Mutex::new(disk.acquaintances()?);
-        Ok(Acquaintances { disk, known, levels: Mutex::default(), state })
+        Ok(Acquaintances { disk, known, levels: Mutex::default(), ours, state })
+    }
+
+    pub(crate) fn cluster_level(&self) -> Level {
+        self.state.read().unwrap_or_else(PoisonError::into_inner).level
     }
 
     pub(crate) fn supports(&self, member: MemberId) -> Option<Level> {
@@ -63,9 +69,9 @@ impl Acquaintances {
     /// Compares `store` with what we remember of `member`, and remembers it if that is nothing. Refuses a program
     /// that would apply the log by other rules than ours.
     pub(crate) async fn meet(&self, member: MemberId, store: u64, announced: u32) -> Result<(), Stranger> {
-        let supports = Level::shared_with(announced);
+        let supports = Level::shared_with(announced).min(self.ours);
         self.levels.lock().unwrap_or_else(PoisonError::into_inner).insert(member, supports);
-        let level = self.state.read().unwrap_or_else(PoisonError::into_inner).level;
+        let level = self.cluster_level();
         if supports < level {
             return Err(Stranger::TooOld { member, supports, level });
         }
@@ -131,6 +137,7 @@ impl Peers {
             me: self.identity.member,
             cluster: self.identity.cluster.clone(),
             store: self.identity.store,
+            lease: self.timing.election_min,
             wire: Arc::clone(&self.wire),
             acquaintances: Arc::clone(&self.acquaintances),
             connect_limit: Duration::from_millis(self.timing.election_max.0),

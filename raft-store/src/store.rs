@@ -214,8 +214,9 @@ impl Store {
         let machine = Machine::open(Arc::clone(&disk), events.clone(), recorder).map_err(damaged)?;
         let (state, took_over) = (machine.shared(), machine.took_over());
         let gate = Arc::new(Gate::new(home.fresh, started, timing.election_max));
-        let acquaintances =
-            Arc::new(Acquaintances::open(Arc::clone(&disk), Arc::clone(&state)).map_err(damaged)?);
+        let acquaintances = Arc::new(
+            Acquaintances::open(Arc::clone(&disk), Arc::clone(&state), settings.supports).map_err(damaged)?,
+        );
         let network = Network {
             peers: Arc::new(Peers::new(home.identity.clone(), wire, timing, Arc::clone(&acquaintances))),
             gate: Arc::clone(&gate),
@@ -237,7 +238,7 @@ impl Store {
             gate: Arc::clone(&gate),
             acquaintances,
             events: events.clone(),
-            promise: timing.election_max,
+            timing,
             hearing: RwLock::default(),
         };
         let closing = Arc::new(AtomicBool::new(false));
@@ -409,7 +410,7 @@ impl Store {
     /// The highest cluster level that both this member and that one support; `None` if they have not spoken since our start.
     pub fn supports(&self, id: MemberId) -> Option<Level> {
         if id == self.inner.me {
-            Some(Level::NEWEST)
+            Some(self.inner.network.peers.acquaintances.ours)
         } else {
             self.inner.network.peers.acquaintances.supports(id)
         }

@@ -41,6 +41,8 @@ pub const VIEW_EVERY: Duration = Duration::from_millis(100);
 const LISTEN_EVERY: Duration = Duration::from_secs(1);
 /// In a large cluster both wait this long for each node: 2 s at 10,000. Lower: they take more than 1 % of a core each.
 const PAUSE_PER_NODE: Duration = Duration::from_micros(200);
+/// Log entries that wait for the loop. Lower: a start, which replays up to 5,000, leaves them out of the counters. Higher: more memory.
+const BACKLOG_MAX: usize = 8192;
 /// Findings that wait for the loop. A full queue slows the tasks that wait for devices, never the loop.
 const FINDINGS_MAX: usize = 4096;
 
@@ -181,6 +183,9 @@ impl<O: Outside> Runtime<O> {
         let mut tick = interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
+            for event in body.store.skip_backlog(&mut events, BACKLOG_MAX) {
+                body.store_event(event)?;
+            }
             tokio::select! {
                 event = events.recv() => match event {
                     Some(event) => body.store_event(event)?,

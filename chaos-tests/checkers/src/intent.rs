@@ -2,6 +2,7 @@
 //! of that very action is in the committed log; where the device takes a token, it is that intent's. (R1, R8.)
 
 use super::{Checker, Deed, Fact, Scene};
+use policies::{Command, Proposal, Step};
 
 #[derive(Debug, Default)]
 pub(super) struct Intent;
@@ -12,6 +13,12 @@ impl Checker for Intent {
     }
 
     fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
+        if let Some((_, Proposal { command: Command::Lead { step: Step::Raise { .. }, .. }, .. })) =
+            scene.entry(fact)
+            && scene.state.running().next().is_some()
+        {
+            scene.sometimes("the cluster level rises in mid-failover");
+        }
         let Fact::Sent { member, deed, token } = fact else { return Ok(()) };
         let planned = scene.state.plans.values().flat_map(|plan| &plan.intents);
         let backups = scene.state.instances.values().flat_map(|record| &record.backups);

@@ -25,7 +25,13 @@ pub(super) async fn read(member: MemberId, dir: &Path) -> Result<Log, DemoError>
     let medium = Memory::of(&bytes).map_err(system(format!("copy {}", path.display())))?;
     let ground = Ground { medium: Arc::new(medium), wire: Arc::new(Nobody), door: Box::new(Nobody) };
     let (timing, snapshots) = (Timing::default(), Snapshots::default());
-    let settings = Settings { me: member, cluster: CLUSTER.to_owned(), timing, snapshots };
+    let settings = Settings {
+        me: member,
+        cluster: CLUSTER.to_owned(),
+        timing,
+        snapshots,
+        supports: policies::Level::NEWEST,
+    };
     let opened = Store::open_on(ground, settings).await;
     let (store, mut events) = opened
         .map_err(|error| DemoError::Unexpected(format!("open {}: {}", path.display(), causes(&error))))?;
@@ -73,7 +79,13 @@ mod tests {
         let medium = Arc::new(Memory::default());
         let ground = Ground { medium: medium.clone(), wire: Arc::new(Nobody), door: Box::new(Nobody) };
         let (timing, snapshots) = (Timing::default(), Snapshots::default());
-        let settings = Settings { me, cluster: CLUSTER.to_owned(), timing, snapshots };
+        let settings = Settings {
+            me,
+            cluster: CLUSTER.to_owned(),
+            timing,
+            snapshots,
+            supports: policies::Level::NEWEST,
+        };
         let (store, _events) = Store::open_on(ground, settings).await.unwrap();
         let member = Member { id: me, address: address.clone(), api: address, voter: true };
         store.bootstrap(&member).await.unwrap();

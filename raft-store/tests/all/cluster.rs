@@ -1,7 +1,7 @@
 //! Three members that elect, replicate, lose each other and come back.
 
 use crate::common::{self, Cluster, note, until};
-use policies::{BootId, Command, LeaderEpoch, LogIndex, MemberId, Proposal};
+use policies::{BootId, Command, LeaderEpoch, Level, LogIndex, MemberId, Millis, Mono, Proposal, Step};
 use raft_store::{BarrierError, MemberError, ProposeError, Query, StoreEvent};
 use std::time::{Duration, Instant};
 
@@ -269,4 +269,41 @@ async fn a_proposal_that_is_too_large_is_refused_and_the_largest_is_replicated()
     for id in 1..=2 {
         until("it is applied everywhere", || applied(&cluster, id) >= last).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_that_is_far_behind_skips_to_the_state_and_goes_on_from_there() {
+    let mut cluster = Cluster::new(1).await;
+    cluster.propose("one").await;
+    let last = cluster.propose("two").await;
+    let node = cluster.node_mut(1);
+    assert_eq!(node.store.skip_backlog(&mut node.events, 100), []);
+    let short = node.store.skip_backlog(&mut node.events, 2);
+    assert!(matches!(&short[0], StoreEvent::Installed(state) if state.applied == last));
+    assert!(matches!(short.last(), Some(StoreEvent::Leader { me: true, .. })), "{short:?}");
+    cluster.propose("three").await;
+    assert_eq!(cluster.node_mut(1).applied(), ["three"]);
+}
+
+/// Stops the leader of three. Returns the end of its lease, and when a follower was seen to have given it up.
+async fn succession(level: Level, election_max: Millis) -> (Mono, Mono) {
+    let cluster = Cluster::with_timing(3, raft_store::Timing { election_max, ..common::TIMING }).await;
+    let old = cluster.leader().await;
+    let command = Command::Lead { leader: LeaderEpoch(0), step: Step::Raise { level } };
+    let (raised, _) = old.store.propose(Proposal { command, ..note("") }).await.unwrap();
+    until("all have the level", || (1..=3).all(|id| applied(&cluster, id) >= raised)).await;
+    let lease_end = old.store.lease_end().unwrap();
+    old.stop().await;
+    let follows = |node: &common::Node| node.store.leader().is_some_and(|leader| leader.id == old.id);
+    until("all campaign", || !cluster.nodes.iter().filter(|node| node.id != old.id).any(follows)).await;
+    (lease_end, raft_store::boottime())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_closed_its_connections_is_given_up_after_its_lease_from_level_two_on() {
+    // openraft's own timer would outlast the test's patience.
+    let (lease_end, given_up) = succession(Level::NEWEST, Millis::secs(600)).await;
+    assert!(given_up >= lease_end);
+    let (lease_end, given_up) = succession(Level::FIRST, Millis(900)).await;
+    assert!(given_up >= lease_end + Millis(600));
 }

@@ -12,7 +12,7 @@ use super::outside::SimOutside;
 use super::scene::Setup;
 use super::world::{Death, World};
 use checkers::{Answer, Fact};
-use policies::{MemberId, Proposal, View};
+use policies::{Level, MemberId, Proposal, View};
 use raft_store::ground::Ground;
 use raft_store::{Member, ProposeError, Settings, Store, StoreEvent, Tape};
 use std::sync::Arc;
@@ -59,7 +59,12 @@ pub struct Life {
 }
 
 impl Life {
-    pub fn begin(world: &World, member: MemberId, setup: &Arc<Setup>) -> std::io::Result<Life> {
+    pub fn begin(
+        world: &World,
+        member: MemberId,
+        setup: &Arc<Setup>,
+        supports: Level,
+    ) -> std::io::Result<Life> {
         let runtime =
             tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build()?;
         let (calls, called) = mpsc::unbounded_channel();
@@ -87,7 +92,7 @@ impl Life {
         let body = Body { world: world.clone(), member, life, setup: Arc::clone(setup), opened };
         let world = world.clone();
         runtime.spawn(async move {
-            let why = body.run(called).await;
+            let why = body.run(called, supports).await;
             world.with(|inner| {
                 if inner.process(member).is(life) {
                     inner.fact(Fact::Trouble { what: format!("{member} stops: {why}") });
@@ -139,7 +144,7 @@ fn address(member: MemberId) -> Member {
 
 impl Body {
     /// Runs until it cannot go on; says why.
-    async fn run(self, calls: mpsc::UnboundedReceiver<Call>) -> String {
+    async fn run(self, calls: mpsc::UnboundedReceiver<Call>, supports: Level) -> String {
         let (world, member, life) = (self.world.clone(), self.member, self.life);
         let medium = Arc::new(Disk { world: world.clone(), member, life });
         let wire = SimWire { world: world.clone(), member, life };
@@ -148,6 +153,7 @@ impl Body {
             cluster: "sim".to_owned(),
             timing: self.setup.timing,
             snapshots: self.setup.snapshots,
+            supports,
         };
         let ground = Ground { medium, wire: Arc::new(wire.clone()), door: Box::new(wire) };
         let (store, events) = match Store::open_on(ground, settings).await {

@@ -37,6 +37,7 @@ pub mod simulation;
 pub mod story;
 pub mod trace;
 pub mod trouble;
+mod upgrade;
 pub mod world;
 
 pub use world::Death;

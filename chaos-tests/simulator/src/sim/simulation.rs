@@ -11,6 +11,7 @@ use super::member::{Call, Life};
 use super::scene::{Inventory, Setup, inventory};
 use super::script::{BEGIN, END, Mode, Script, node_names};
 use super::trace::Trace;
+use super::upgrade::Upgrade;
 use super::world::{Death, Inner, World};
 use checkers::{Court, Fact, Violation, all};
 use policies::{
@@ -51,6 +52,7 @@ struct Simulation {
     setup: Arc<Setup>,
     inventory: Inventory,
     lives: BTreeMap<MemberId, Life>,
+    upgrade: Upgrade,
     now: u64,
 }
 
@@ -83,8 +85,15 @@ impl Simulation {
             seal,
         };
         let world = World::new(dice, Trace::new(lines), Court::new(all()));
-        let simulation =
-            Simulation { world, setup: Arc::new(setup), inventory, lives: BTreeMap::new(), now: 0, script };
+        let simulation = Simulation {
+            world,
+            setup: Arc::new(setup),
+            inventory,
+            lives: BTreeMap::new(),
+            upgrade: Upgrade::of(&script),
+            now: 0,
+            script,
+        };
         simulation.world.with(|inner| simulation.furnish(inner));
         simulation
     }
@@ -214,7 +223,10 @@ impl Simulation {
     fn step(&mut self) {
         self.now += QUANTUM;
         let now = self.now;
-        self.world.with(|inner| inner.advance(now));
+        self.world.with(|inner| {
+            inner.advance(now);
+            self.upgrade.go_on(inner);
+        });
         let mut members: Vec<MemberId> = self.world.with(|inner| inner.processes.keys().copied().collect());
         // Nobody is always first.
         let turn = self.world.with(|inner| inner.dice.draw());
@@ -245,7 +257,7 @@ impl Simulation {
         });
         if turn.restarts {
             self.world.with(|inner| inner.process(member).restart_at = None);
-            match Life::begin(&self.world, member, &self.setup) {
+            match Life::begin(&self.world, member, &self.setup, self.upgrade.supports(member)) {
                 Ok(life) => drop(self.lives.insert(member, life)),
                 Err(error) => self.world.with(|inner| {
                     inner.court.accuse(inner.now, "simulator", error.to_string());
