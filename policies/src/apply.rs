@@ -185,7 +185,7 @@ impl ClusterState {
     fn lead(&mut self, story: &mut Story, step: &Step) -> Result<(), Rejected> {
         match step {
             Step::Raise { level } if *level > self.level => {
-                self.level = *level;
+                self.raise(*level, story.at);
                 story.tell(&[], format!("cluster level raised to {level}: every member supports it"));
             }
             Step::Raise { .. } => {}

@@ -6,8 +6,10 @@
 
 use crate::command::{Command, Documents, Owner, Rejected, Step};
 use crate::policy::Policy;
-use crate::state::ClusterState;
+use crate::revise::POLICIES_MAX;
+use crate::state::{ClusterState, Order, PolicyRecord};
 use crate::steps::errand::{CLAIM, CLEAN, POWER_OFF, Row};
+use crate::watch::GAP_MIN;
 use vocabulary::{
     Action, Doubt, FenceDevice, Level, LogIndex, Millis, NodeId, Outcome, Provider, ProviderKind, Seen, Wall,
 };
@@ -47,7 +49,7 @@ impl Command {
 impl Policy {
     fn needs(&self) -> Level {
         let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
-        if drills { Level::PROOFS } else { Level::FIRST }
+        if drills || self.detection.suspect_after < GAP_MIN { Level::PROOFS } else { Level::FIRST }
     }
 }
 
@@ -96,6 +98,18 @@ impl Documents {
 }
 
 impl ClusterState {
+    /// Adds the preset of level 2, unless operators have used its name.
+    pub(crate) fn raise(&mut self, level: Level, at: Wall) {
+        let has_room = self.level.is_first() && self.policies.len() < POLICIES_MAX;
+        let preset =
+            Policy::quiet().filter(|(name, _)| has_room && self.policy_even_if_deleted(name).is_none());
+        if let Some((name, policy)) = preset {
+            let order = Order::new("preset", "cluster level 2", at);
+            self.policies.insert(name, PolicyRecord { policy, version: LogIndex(0), order });
+        }
+        self.level = level;
+    }
+
     /// The entry that begins an operation, in a form that every member reads. Level 1 has one for each kind.
     pub(crate) fn spelled(&self, owner: Owner, action: Action) -> Step {
         match (self.level.is_first(), owner, action) {

@@ -378,7 +378,15 @@ const SECTION_TEXTS_MAX: usize = 64;
 /// of them must be an answer that a member reads.
 pub const SNAPSHOTS_KEPT_MAX: u32 = 100;
 
+/// More than the agent's default interval, so that no policy suspects a node between two heartbeats.
+const SUSPECT_AFTER_MIN: Millis = Millis(HEARTBEAT_INTERVAL.0 + 30);
+
 impl Policy {
+    /// The preset that a cluster gets with level 2.
+    pub fn quiet() -> Option<(PolicyId, Policy)> {
+        "quiet".parse().ok().zip(toml::from_str(include_str!("../presets/quiet.toml")).ok())
+    }
+
     /// The presets that every cluster has: `cautious` (the default) and `quick`.
     pub fn presets() -> Vec<(PolicyId, Policy)> {
         let texts = [
@@ -402,9 +410,8 @@ impl Policy {
         let count = |key: &str, value: u32| (format!("{key} = {value}"), u64::from(value));
         let time = |limit: Millis| (limit.to_string(), limit.0);
         let number = |limit: u32| (limit.to_string(), u64::from(limit));
-        let two_beats = millis("two heartbeat intervals", Millis(2 * HEARTBEAT_INTERVAL.0));
         let at_least = [
-            (millis("detection.suspect_after", d.suspect_after), two_beats),
+            (millis("detection.suspect_after", d.suspect_after), time(SUSPECT_AFTER_MIN)),
             (
                 millis("detection.suspect_after", d.suspect_after),
                 (
@@ -621,9 +628,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_presets_are_read_and_hold_their_relations() {
-        let presets = Policy::presets();
-        assert_eq!(presets.len(), 2);
+    fn all_presets_are_read_and_hold_their_relations() {
+        let presets = Vec::from_iter(Policy::presets().into_iter().chain(Policy::quiet()));
+        assert_eq!(presets.len(), 3);
         for (name, policy) in presets {
             assert_eq!(policy.validate(), Ok(()), "{name}");
         }

@@ -31,7 +31,7 @@ pub const STEP_MS: u64 = 10;
 /// Steps of the wheel: 5.12 s, more than the longest usual deadline. Later deadlines are looked at once a turn.
 const STEPS: u16 = 512;
 
-/// Two heartbeat intervals: no policy's `suspect_after` may be shorter, so a shorter gap can be news for none.
+/// Two heartbeat intervals: a shorter gap may be one lost packet. It is not recorded, and at most leads to a probe.
 pub const GAP_MIN: Millis = Millis(2 * HEARTBEAT_INTERVAL.0);
 
 /// A node's place in the table: a small dense number that the caller hands out and uses again.

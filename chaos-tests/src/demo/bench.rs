@@ -4,6 +4,7 @@
 //! What it never does: leave a run out; a run that broke a promise ends the measurement with an error.
 
 use super::findings::Findings;
+use super::ground::Ground;
 use super::kind::{Kind, OFF_DELAY};
 use super::moments::Moments;
 use super::stage::Stage;
@@ -21,6 +22,8 @@ const HANG: [Measure; 5] = [
     ("BACK", "fault -> service back", |moments| moments.back),
     ("POWER OFF", "power-off intent -> seen off twice, BMC delay 0", |moments| moments.power_off),
 ];
+
+const QUIET: [Measure; 1] = [("BACK", "fault -> service back, policy quiet", |moments| moments.back)];
 
 const LEADER: [Measure; 4] = [
     ("NEXT LEADER", "leader killed -> next leader's first action", |moments| {
@@ -44,29 +47,33 @@ pub async fn bench(home: &Home, runs: usize) -> Result<(), DemoError> {
         "{runs} runs, each on a fresh cluster of three members and a fresh rack of six nodes; policy quick."
     ))?;
     say("\nA node hangs; its BMC switches off at once. Seconds.\n")?;
-    let hangs = measure(home, Kind::Hang, runs, &HANG).await?;
+    let hangs = measure(home, Kind::Hang, "quick", runs, &HANG).await?;
+    say("\nThe same with policy quiet.\n")?;
+    let quiet = measure(home, Kind::Hang, "quiet", runs, &QUIET).await?;
     let halves = runs.div_ceil(2);
     say(&format!(
         "\nA node hangs, its BMC takes {OFF_DELAY}, and the leader is killed once the fence intent is committed. Seconds.\n"
     ))?;
-    let leaders = measure(home, Kind::LeaderDeath, halves, &LEADER).await?;
+    let leaders = measure(home, Kind::LeaderDeath, "quick", halves, &LEADER).await?;
     let command = std::env::args().collect::<Vec<_>>().join(" ");
     say(&format!("\n{command}\n"))?;
     let head = ["SECONDS", "RUNS", "MEDIAN", "MIN", "MAX"];
-    let rows: Vec<Vec<String>> = summary(&HANG, &hangs).chain(summary(&LEADER, &leaders)).collect();
+    let rows: Vec<Vec<String>> =
+        summary(&HANG, &hangs).chain(summary(&QUIET, &quiet)).chain(summary(&LEADER, &leaders)).collect();
     say(&table(&head, &rows))
 }
 
 async fn measure(
     home: &Home,
     kind: Kind,
+    policy: &str,
     runs: usize,
     measures: &[Measure],
 ) -> Result<Vec<Moments>, DemoError> {
     let mut all = Vec::new();
     say(&line("RUN", measures.iter().map(|(column, _, _)| (*column).to_owned())))?;
     for run in 1..=runs {
-        let findings = one(home, kind, run).await?;
+        let findings = one(home, kind, policy, run).await?;
         let moments = Moments::of(&findings);
         let cells =
             measures.iter().map(|(_, _, measure)| measure(&moments).map_or_else(|| "-".to_owned(), seconds));
@@ -81,9 +88,10 @@ fn line(first: &str, cells: impl Iterator<Item = String>) -> String {
     cells.fold(format!("{first:>4}"), |line, cell| format!("{line}  {cell:>11}"))
 }
 
-async fn one(home: &Home, kind: Kind, run: usize) -> Result<Findings, DemoError> {
-    let room = home.room(&format!("{}-{run}", kind.word()))?;
-    let mut stage = Stage::build(home, room.clone(), |_| Ok(())).await?;
+async fn one(home: &Home, kind: Kind, policy: &str, run: usize) -> Result<Findings, DemoError> {
+    let room = home.room(&format!("{}-{policy}-{run}", kind.word()))?;
+    let ground = Ground { policy: policy.to_owned(), ..Ground::loopback()? };
+    let mut stage = Stage::build_on(home, room.clone(), ground, |_| Ok(())).await?;
     let findings = failover::run(&mut stage, kind, false).await;
     stage.end().await?;
     let findings = findings?;

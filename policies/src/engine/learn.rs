@@ -6,6 +6,7 @@
 use super::*;
 use crate::plan::Plan;
 use crate::records::Record;
+use crate::watch::GAP_MIN;
 use vocabulary::Action;
 
 /// First power readings are spread, one a millisecond, in groups of this size. Later ones keep that distance.
@@ -228,8 +229,13 @@ impl Engine {
     pub(super) fn watch_of(&self, name: &NodeId) -> Option<Watched> {
         let node = &self.state.nodes.get(name)?.node;
         let rules = &self.state.policy_of_node(name)?.1.policy.detection;
+        let is_double_checked = node.agent_key.is_some() && !node.probe.is_empty();
         let limits = Limits {
-            suspect_after: rules.suspect_after,
+            suspect_after: if is_double_checked {
+                rules.suspect_after
+            } else {
+                rules.suspect_after.max(GAP_MIN)
+            },
             write_stale_after: rules.write_stale_after,
             paths_min: rules.paths_min.unwrap_or(1),
         };

@@ -231,3 +231,25 @@ fn pieces_describe_nothing_if_one_is_wrong_or_the_leader_changes() {
     assert!(matches!(apply(&mut state, last), Err(Rejected::BadValue { .. })));
     assert!(state.nodes.is_empty() && state.staged.is_empty());
 }
+
+#[test]
+fn the_quiet_preset_comes_with_level_two_and_hurries_only_nodes_that_have_agent_and_probe() {
+    let mut engine = Engine::new(MEMBERS[0], BootId(1), "room");
+    let (agent, probe) = ("agent_key = 'sealed:k'\n", "probe.tcp = '127.0.0.1:22'\n");
+    let pairs = [agent, probe, &format!("{agent}{}", probe.replace(".1:", ".2:"))].map(str::to_owned);
+    let text = pairs.iter().enumerate().map(|(n, keys)| {
+        format!(
+            "[[node]]\nname = 'n{n}'\n{keys}[[instance]]\nname = 'i{n}'\nnode = 'n{n}'\npolicy = 'quiet'\n"
+        )
+    });
+    let describe = Command::Describe(toml::from_str(&text.collect::<String>()).unwrap());
+    let mut deadlines = |index, command| {
+        let input = Input::Applied { index: LogIndex(index), proposal: proposal(command) };
+        let deadline =
+            |it| if let Output::Watch { limits, .. } = it { Some(limits.suspect_after.0) } else { None };
+        Vec::from_iter(engine.handle(Now::default(), input).into_iter().filter_map(deadline))
+    };
+    assert!(deadlines(1, describe.clone()).is_empty());
+    deadlines(2, Command::Lead { leader: LeaderEpoch(0), step: Step::Raise { level: Level::NEWEST } });
+    assert_eq!(deadlines(3, describe), [500, 500, 280]);
+}
