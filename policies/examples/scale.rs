@@ -10,11 +10,12 @@
 )]
 
 use policies::*;
+use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 const ROUNDS: usize = 11;
 
-fn documents(nodes: usize) -> Documents {
+fn documents(nodes: std::ops::Range<usize>) -> Documents {
     let provider = "[[provider]]\nname = \"sw\"\nkind = \"rack\"\nurl = \"http://h\"\ntoken = \"sealed\"\n";
     let mut documents: Documents = toml::from_str(provider).expect("a provider");
     let text = "name = \"n\"\nprobe = { tcp = \"10.0.0.1:22\" }\nagent_key = \"sealed\"\n\
@@ -23,7 +24,7 @@ fn documents(nodes: usize) -> Documents {
     let node: Node = toml::from_str(text).expect("a node");
     let text = "name = \"i\"\nnode = \"n\"\npolicy = \"quick\"\nnetworks = [{ vlan = 10 }]\nneeds = { pool = \"gold\" }\n";
     let instance: Instance = toml::from_str(text).expect("an instance");
-    for number in 0..nodes {
+    for number in nodes {
         let mut node = node.clone();
         node.name = format!("n{number:05}").parse().expect("a name");
         node.domains.insert("rack".to_owned(), format!("r{}", number / 20));
@@ -51,32 +52,42 @@ fn documents(nodes: usize) -> Documents {
     documents
 }
 
-/// A leader of three that has heard every node, and its index.
-struct Leader {
+/// Put together from several clusters, so that it may have more nodes than `apply` accepts.
+fn healthy(nodes: usize) -> ClusterState {
+    let mut state = ClusterState { level: Level::NEWEST, ..ClusterState::default() };
+    for first in (0..nodes).step_by(OBJECTS_MAX) {
+        let command = Command::Describe(Box::new(documents(first..nodes.min(first + OBJECTS_MAX))));
+        let mut part = ClusterState::default();
+        part.apply(LogIndex(0), &Proposal { at: Wall(0), by: String::new(), command }).expect("an inventory");
+        state.nodes.extend(part.nodes.iter().map(|(name, it)| (name.clone(), it.clone())));
+        state.instances.extend(part.instances.iter().map(|(name, it)| (name.clone(), it.clone())));
+        state.providers = part.providers;
+    }
+    state.nodes.values_mut().for_each(|record| record.verdict = Verdict::Healthy);
+    state
+}
+
+/// One of three that has heard every node. The first leads.
+struct Member {
     engine: Engine,
     index: u64,
     now: u64,
 }
 
-impl Leader {
-    fn new(nodes: usize) -> Self {
-        let mut leader = Leader { engine: Engine::new(MemberId(1), BootId(1), "room"), index: 0, now: 1_000 };
-        let me = MemberId(1);
-        leader.input(Input::Voters(vec![me, MemberId(2), MemberId(3)]));
-        leader.commit(Command::Describe(Box::new(documents(nodes))));
-        leader.input(Input::Leader { leader: Some(me) });
-        leader.commit(Command::TookOver { member: me, boot: BootId(1) });
-        let mut state = leader.engine.state().clone();
-        state.level = Level::NEWEST;
-        state.nodes.values_mut().for_each(|record| record.verdict = Verdict::Healthy);
-        leader.input(Input::Installed(Box::new(state.clone())));
+impl Member {
+    fn new(id: u64, state: &ClusterState) -> Self {
+        let mut member =
+            Member { engine: Engine::new(MemberId(id), BootId(1), "room"), index: 0, now: 1_000 };
+        member.input(Input::Voters([1, 2, 3].map(MemberId).into()));
+        member.input(Input::Installed(Box::new(state.clone())));
         for node in state.nodes.keys().cloned() {
             let change = watch::Change::Heard { boot: BootId(1), epoch: Epoch(1) };
-            leader.input(Input::Changed { node, change });
+            member.input(Input::Changed { node, change });
         }
-        leader.now += 5_000;
-        leader.pass();
-        leader
+        member.now += 5_000;
+        member.input(Input::Leader { leader: Some(MemberId(1)) });
+        member.commit(Command::TookOver { member: MemberId(1), boot: BootId(1) });
+        member
     }
 
     /// An entry of an operator is followed by a pass at once; a tick may not be.
@@ -118,6 +129,51 @@ impl Leader {
     }
 }
 
+/// Lets 20 ms pass, gives each member the input, and delivers reports and unanswered probes. True if a verdict was proposed.
+fn round(members: &mut [Member; 3], input: impl Fn() -> Input) -> bool {
+    members.iter_mut().for_each(|member| member.now += 20);
+    let (mut queue, mut judged) = (VecDeque::from_iter((0..3).map(|to| (to, input()))), false);
+    while let Some((to, input)) = queue.pop_front() {
+        for output in members[to].input(input) {
+            match output {
+                Output::Broadcast(report) => {
+                    queue.extend([1, 2].map(|next| ((to + next) % 3, Input::Report(report.clone()))));
+                }
+                Output::Ask { node, .. } => queue.push_back((to, Input::Asked { node, answers: Ok(false) })),
+                Output::Propose { command: Command::Lead { step, .. }, .. } => {
+                    judged |= matches!(step, Step::Judge { verdict: Verdict::Failed(_), .. });
+                }
+                _ => {}
+            }
+        }
+    }
+    judged
+}
+
+/// Three members without sockets or log.
+fn detection(state: &ClusterState) {
+    let mut members = [1, 2, 3].map(|id| Member::new(id, state));
+    let mut minute = || Vec::from_iter((0..3_000).map(|_| timed(|| round(&mut members, || Input::Tick))));
+    minute();
+    let rounds = minute();
+    let (all, longest) = (rounds.iter().sum::<Duration>(), rounds.iter().max().expect("rounds"));
+    println!("a minute at rest        {all:?} for three members, longest step {longest:?}");
+    let mut each = |input: &dyn Fn() -> Input| {
+        median(|| timed(|| (0..1_000).for_each(|_| drop(members[0].input(input()))))) / 1_000
+    };
+    let n: NodeId = "n00001".parse().expect("a name");
+    println!("tick                    {:?}", each(&|| Input::Tick));
+    let read = || Input::PowerRead { node: n.clone(), power: Some(Power::On), took: Millis(0) };
+    println!("power reading           {:?}", each(&read));
+    let mut nodes = state.instances.values().map(|record| &record.node);
+    let silence = median(|| {
+        let (node, since) = (nodes.next().expect("a node"), Mono(members[0].now - 500));
+        let silent = || Input::Changed { node: node.clone(), change: watch::Change::Silent { since } };
+        timed(|| assert!(round(&mut members, silent), "{node} is not judged"))
+    });
+    println!("silence to verdict      {silence:?}");
+}
+
 fn median(mut round: impl FnMut() -> Duration) -> Duration {
     let mut times: Vec<Duration> = (0..ROUNDS).map(|_| round()).collect();
     times.sort();
@@ -132,12 +188,13 @@ fn timed<T>(work: impl FnOnce() -> T) -> Duration {
 
 fn main() {
     let nodes = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(10_000);
-    let mut leader = Leader::new(nodes);
     println!("{nodes} nodes, median of {ROUNDS}");
-    println!("tick                    {:?}", median(|| timed(|| leader.input(Input::Tick))));
-    let n: NodeId = "n00001".parse().expect("a name");
-    let read = || Input::PowerRead { node: n.clone(), power: Some(Power::On), took: policies::Millis(0) };
-    println!("power reading           {:?}", median(|| timed(|| leader.input(read()))));
+    let state = healthy(nodes);
+    detection(&state);
+    if nodes > OBJECTS_MAX {
+        return;
+    }
+    let mut leader = Member::new(1, &state);
     let now = Now { mono: Mono(leader.now), wall: Wall(leader.now) };
     println!("view                    {:?}", median(|| timed(|| leader.engine.view(now))));
     println!("clone of the engine     {:?}", median(|| timed(|| leader.engine.clone())));
@@ -148,7 +205,7 @@ fn main() {
         "placement of 1000       {:?} (a pass with 1000 failed nodes, less one with none)",
         busy.saturating_sub(quiet)
     );
-    let leader = Leader::new(nodes);
+    let leader = Member::new(1, &state);
     let view = leader.engine.view(now);
     let name: PolicyId = "quick".parse().expect("a name");
     let mut policy = leader.engine.state().policies[&name].policy.clone();

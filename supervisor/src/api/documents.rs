@@ -106,6 +106,16 @@ pub(super) async fn apply(
     prepared.commit(&state, &caller, force).await
 }
 
+/// Counts the nodes and instances of a large `apply` that are stored but not in force yet.
+#[utoipa::path(get, path = "/v1/apply/progress", responses((status = 200, body = usize, content_type = "application/json")))]
+pub(super) async fn progress(State(state): State<ApiState>) -> Json<usize> {
+    Json(
+        state
+            .store
+            .read(|it| it.staged.iter().map(|(_, piece)| piece.nodes.len() + piece.instances.len()).sum()),
+    )
+}
+
 /// Applies documents if their objects have not changed since the caller read them.
 #[utoipa::path(post, path = "/v1/amend", params(Force), request_body = Amending, responses((status = 200, body = Described), (status = 400, body = Problem), (status = 409, body = Problem)))]
 pub(super) async fn amend(

@@ -165,6 +165,7 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/lint", get(policy::lint))
         .route("/v1/apply", post(documents::apply))
         .route("/v1/apply/dry-run", post(documents::dry_run))
+        .route("/v1/apply/progress", get(documents::progress))
         .route("/v1/amend", post(documents::amend))
         .route("/v1/export", get(documents::export))
         .route("/v1/arm", post(change::arm))

@@ -63,6 +63,7 @@ use utoipa::OpenApi;
         documents::apply,
         documents::dry_run,
         documents::amend,
+        documents::progress,
         documents::export,
         enrol::check_bmc,
         enrol::heartbeat_address,

@@ -79,6 +79,7 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("GET", "/v1/lint", Closed),
     ("POST", "/v1/apply", Closed),
     ("POST", "/v1/apply/dry-run", Closed),
+    ("GET", "/v1/apply/progress", Closed),
     ("POST", "/v1/amend", Closed),
     ("GET", "/v1/export", Closed),
     ("POST", "/v1/arm", Closed),

@@ -18,6 +18,10 @@ use supervisor::api::{Amending, Applying, Code, DryRun};
 use supervisor::client::ClientError;
 use supervisor::files::FILE_BYTES_MAX;
 
+/// Fewer nodes and instances are applied in a moment.
+const PROGRESS_FROM: usize = 1000;
+const PROGRESS_EVERY: std::time::Duration = std::time::Duration::from_millis(500);
+
 impl Session {
     pub(crate) async fn apply(&self, file: &Path, writing: Writing) -> Done {
         let documents = formats::Text::read(file).and_then(|text| text.documents());
@@ -51,11 +55,27 @@ impl Session {
         if writing.dry_run {
             return self.print_dry_run(documents, writing).await;
         }
-        let described: Described =
-            self.order_gated(Method::POST, "/v1/apply", &Applying { documents }, writing.force.force).await?;
+        let (total, applying) = (documents.nodes.len() + documents.instances.len(), Applying { documents });
+        let described: Described = tokio::select! {
+            done = self.order_gated(Method::POST, "/v1/apply", &applying, writing.force.force) => done?,
+            Err(failure) = self.show_progress(total), if total >= PROGRESS_FROM => return Err(failure),
+        };
         let done = self.print(&described, |described| render::described(described, &self.printer.screen()));
         tell(&render::removed_keys(&described.objects))?;
         done
+    }
+
+    /// Ends when the leader does not say: the `apply` itself reports what is wrong, and an older release has no such route.
+    async fn show_progress(&self, total: usize) -> Result<(), Failure> {
+        tell(&format!("checking {total} nodes and instances\n"))?;
+        let mut shown = 0;
+        while let Ok(stored) = self.client.get::<usize>("/v1/apply/progress").await {
+            if stored > std::mem::replace(&mut shown, stored) {
+                tell(&format!("stored {stored} of {total}\n"))?;
+            }
+            tokio::time::sleep(PROGRESS_EVERY).await;
+        }
+        Ok(())
     }
 
     async fn amend(&self, amending: Amending, writing: Writing) -> Done {

@@ -289,3 +289,21 @@ async fn a_console_is_read_where_it_is_listened_to() {
     let (_, said, _) = run(&daemon, &["node", "show", "n1"]);
     assert!(said.contains("console captured"), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_larger_than_a_log_entry_is_applied_whole_or_not_at_all() {
+    let (_dir, daemon) = cluster().await;
+    let command = Command::Lead { leader: LeaderEpoch(0), step: Step::Raise { level: Level::NEWEST } };
+    let raise = Proposal { at: Wall(1), by: "test".to_owned(), command };
+    daemon.store.propose(raise).await.unwrap().1.unwrap();
+    let count = || daemon.store.read(|state| state.nodes.len());
+    let labels: String = (0..16).map(|n| format!("labels.l{n} = '{}'\n", "x".repeat(60))).collect();
+    let nodes: String = (0..1000).map(|n| format!("[[node]]\nname = 'many-{n}'\n{labels}")).collect();
+    let apply = |text: &str| run(&daemon, &["apply", "--force", "-f", &write(&daemon, "many.toml", text)]);
+    let before = count();
+    let (code, _, said) = apply(&format!("{nodes}[[instance]]\nname = 'lost'\nnode = 'nowhere'\n"));
+    assert!(code == 1 && said.contains("nowhere") && count() == before, "{said}");
+    let (code, _, said) = apply(&nodes);
+    assert!(code == 0 && said.starts_with("checking 1000 nodes and instances\n"), "{said}");
+    assert_eq!(count(), before + 1000);
+}
