@@ -699,7 +699,7 @@ mod tests {
         );
         assert_eq!(
             text(policy.with([("detection.suspect_after", "100ms")])),
-            "detection.suspect_after = 100ms must be at least two heartbeat intervals = 500ms"
+            "detection.suspect_after = 100ms must be at least 280ms"
         );
         assert!(text(policy.with([("detection.suspect_after", "soon")])).contains("not a duration"));
         assert_eq!(

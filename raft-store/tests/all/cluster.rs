@@ -296,7 +296,8 @@ async fn succession(level: Level, election_max: Millis) -> (Mono, Mono) {
     old.stop().await;
     let follows = |node: &common::Node| node.store.leader().is_some_and(|leader| leader.id == old.id);
     until("all campaign", || !cluster.nodes.iter().filter(|node| node.id != old.id).any(follows)).await;
-    (lease_end, raft_store::boottime())
+    let now = Duration::from(nix::time::clock_gettime(nix::time::ClockId::CLOCK_BOOTTIME).unwrap());
+    (lease_end, Mono(now.as_millis().try_into().unwrap()))
 }
 
 #[tokio::test(flavor = "multi_thread")]
