@@ -199,6 +199,8 @@ pub enum Hand {
     PowerOff,
     /// Make its kernel dump and die.
     Interrupt,
+    /// Ask its system to shut down, and see it off.
+    ShutDown,
 }
 
 impl Hand {
@@ -208,6 +210,7 @@ impl Hand {
         match self {
             Hand::PowerOn => Action::PowerOn { node },
             Hand::PowerOff => Action::PowerOff { node, level: 0 },
+            Hand::ShutDown => Action::ShutDown { node },
             Hand::Interrupt => Action::Interrupt { node },
         }
     }

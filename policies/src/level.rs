@@ -4,7 +4,7 @@
 //! them could not read, and a rule of `apply` changes only behind `state.level` (`docs/upgrades.md`).
 //! What it never does: lower the level.
 
-use crate::command::{Command, Documents, Owner, Rejected, Step};
+use crate::command::{Command, Documents, Hand, Owner, Rejected, Step};
 use crate::policy::Policy;
 use crate::revise::POLICIES_MAX;
 use crate::state::{ClusterState, Order, PolicyRecord};
@@ -24,7 +24,9 @@ impl Command {
             Command::Forced { order, .. } => order.needs(),
             Command::Lead { step, .. } => step.needs(),
             Command::SetPolicy { policy, .. } => policy.needs(),
-            Command::Drill { .. } | Command::Piece { .. } => Level::PROOFS,
+            Command::ByHand { hand: Hand::ShutDown, .. } | Command::Drill { .. } | Command::Piece { .. } => {
+                Level::PROOFS
+            }
             Command::Note { .. }
             | Command::DeletePolicy { .. }
             | Command::Delete { .. }

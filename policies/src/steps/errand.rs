@@ -27,7 +27,7 @@ pub(crate) struct Due {
     event: String,
 }
 
-const ROWS: &[&Row] = &[&POWER_ON, &POWER_OFF, &INTERRUPT, &CLAIM, &CLEAN, &SNAPSHOT];
+const ROWS: &[&Row] = &[&POWER_ON, &POWER_OFF, &SHUT_DOWN, &INTERRUPT, &CLAIM, &CLEAN, &SNAPSHOT];
 
 const POWER_ON: Row = Row {
     is: |action| matches!(action, Action::PowerOn { .. }),
@@ -41,6 +41,13 @@ pub(crate) const POWER_OFF: Row = Row {
     allows: |record, _| is_out_of_service(record) || matches!(record.state, NodeState::Quarantined { .. }),
     due: cut_again,
     limit: |policy| policy.fencing.level_deadline,
+};
+
+const SHUT_DOWN: Row = Row {
+    is: |action| matches!(action, Action::ShutDown { .. }),
+    allows: |record, _| is_out_of_service(record),
+    due: only_on_order,
+    limit: |policy| policy.takeover.shutdown_deadline,
 };
 
 const INTERRUPT: Row = Row {

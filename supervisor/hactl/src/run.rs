@@ -300,6 +300,13 @@ impl Session {
                 return Ok(if is_read { ExitCode::SUCCESS } else { ExitCode::FAILURE });
             }
             PowerVerb::On { name, reason, wait } => (name, Powering { on: true, reason }, wait),
+            PowerVerb::Shutdown { name, reason, yes, wait } => {
+                self.confirm_node(&name, yes, "Its operating system will shut down").await?;
+                let order = self
+                    .commit(&format!("/v1/nodes/{}/shutdown", segment(&name)), &Reason { reason })
+                    .await?;
+                return self.wait_for_hand(wait.wait, order, &name).await;
+            }
             PowerVerb::Off { name, reason, yes, wait } => {
                 self.confirm_node(&name, yes, "It will be powered off immediately, without a shutdown")
                     .await?;

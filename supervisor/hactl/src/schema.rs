@@ -76,6 +76,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("node nmi", Answer("post", "/v1/nodes/{name}/nmi")),
     ("node power off", Answer("post", "/v1/nodes/{name}/power")),
     ("node power on", Answer("post", "/v1/nodes/{name}/power")),
+    ("node power shutdown", Answer("post", "/v1/nodes/{name}/shutdown")),
     ("node power status", Answer("get", "/v1/nodes/{name}/power")),
     ("node release", Answer("post", "/v1/nodes/{name}/release")),
     ("node set", DESCRIBED),

@@ -139,6 +139,7 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/nodes/{name}/release", post(change::release))
         .route("/v1/nodes/{name}/power", get(power::look).post(power::switch))
         .route("/v1/nodes/{name}/console", get(console::read).post(console::type_in))
+        .route("/v1/nodes/{name}/shutdown", post(power::shut_down))
         .route("/v1/nodes/{name}/nmi", post(power::interrupt))
         .route("/v1/nodes/{name}/join-code", post(enrol::join_code))
         .route("/v1/bmc-check", post(enrol::check_bmc))

@@ -50,6 +50,7 @@ use utoipa::OpenApi;
         power::look,
         power::switch,
         power::interrupt,
+        power::shut_down,
         power::drill,
         change::evacuate,
         change::backup,

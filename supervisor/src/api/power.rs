@@ -82,6 +82,18 @@ pub(super) async fn switch(
     propose(&state, &caller, Command::ByHand { node, hand, reason }).await
 }
 
+/// Shuts down the operating system of a free spare or a node in maintenance (ACPI). Never cuts the power.
+#[utoipa::path(post, path = "/v1/nodes/{name}/shutdown", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(super) async fn shut_down(
+    State(state): State<ApiState>,
+    Path(name): Path<String>,
+    order: Order,
+) -> Result<Json<Committed>, Problem> {
+    let node = parse(&name)?;
+    has_own_bmc(&state, &node)?;
+    order.propose(|reason| Command::ByHand { node, hand: Hand::ShutDown, reason }).await
+}
+
 /// Sends an NMI to crash a node's kernel and get a dump.
 #[utoipa::path(post, path = "/v1/nodes/{name}/nmi", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn interrupt(

@@ -49,6 +49,7 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("POST", "/v1/nodes/{name}/power", Closed),
     ("GET", "/v1/nodes/{name}/console", Closed),
     ("POST", "/v1/nodes/{name}/console", Closed),
+    ("POST", "/v1/nodes/{name}/shutdown", Closed),
     ("POST", "/v1/nodes/{name}/nmi", Closed),
     ("POST", "/v1/nodes/{name}/join-code", Closed),
     ("POST", "/v1/bmc-check", Closed),

@@ -526,6 +526,7 @@ fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Command, Stri
         "power-on" => Command::ByHand { node: node()?, hand: Hand::PowerOn, reason },
         "power-off" => Command::ByHand { node: node()?, hand: Hand::PowerOff, reason },
         "drill" => Command::Drill { node: node()?, reason },
+        "power-shutdown" => Command::ByHand { node: node()?, hand: Hand::ShutDown, reason },
         "nmi" => Command::ByHand { node: node()?, hand: Hand::Interrupt, reason },
         "delete" => {
             let what = match first.split_once('/') {

@@ -41,6 +41,21 @@ pub(crate) enum PowerVerb {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Shut down the operating system of a free spare or a node in maintenance.
+    ///
+    /// Fails if the node is still on after the policy's takeover.shutdown_deadline. It never cuts the power.
+    #[command(after_help = "Example:\n  hactl node power shutdown node-3 --reason 'new DIMMs' --wait")]
+    Shutdown {
+        /// Node name.
+        name: String,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        yes: Yes,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Power off a node immediately, without a shutdown.
     ///
     /// For free spares, quarantined nodes and nodes in maintenance. Use `node drain` for a node in service.
