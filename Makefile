@@ -39,6 +39,10 @@ NODES ?= 10000
 bench-scale: build ## Measure CPU, memory and detection time with many nodes (NODES=10000; PROGRAMS=DIR: of another build)
 	@target/release/demo --bench-scale $(NODES) $(if $(PROGRAMS),--programs "$(PROGRAMS)")
 
+.PHONY: bench-peers
+bench-peers: $(if $(PROGRAMS),,build) ## Measure beside Pacemaker, IPMI tools, etcd and a bare UDP loop (root; RUNS=10; PART=failover|power|commit|heartbeats)
+	@NODES=$(NODES) chaos-tests/peers/run "$(or $(PROGRAMS),target/release)" $(RUNS) $(PART)
+
 build: ## Build everything that runs, optimised
 	@$(CARGO) build --release --quiet --locked --workspace --bins
 

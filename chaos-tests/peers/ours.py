@@ -1,0 +1,82 @@
+"""Three members with default settings, and an emulated rack whose BMCs are ipmi_sim."""
+
+import json
+import ssl
+import tomllib
+from http.client import HTTPSConnection
+from pathlib import Path
+
+from common import Failed, connect, leader, request, run, until
+
+MEMBERS = {n: f"127.57.0.{n}" for n in (1, 2, 3)}
+HACTL = "hactl --context m1/hactl.toml"
+
+
+class Rack:
+    """node-1 runs an instance. node-2 is a spare that is off."""
+
+    def __init__(self, trial, address="127.0.0.1"):
+        members = ",".join(f"{host}:7301" for host in MEMBERS.values())
+        run(f"rack init --dir rack --machines 2 --spares 1 --bmc ipmi_sim --address {address} --members {members}"
+            " --policy cautious --heartbeat 250ms")
+        # The PID namespace ends the rack's children with it.
+        trial.start("rack", "unshare --pid --fork --kill-child --mount-proc rack run --dir rack")
+        self.nodes = {node["name"]: node for node in tomllib.loads(Path("rack/rack.toml").read_text())["machine"]}
+        until("the rack", lambda: "ready:" in Path("rack.log").read_text())
+
+    def do(self, command):
+        return json.loads(run(f"rack do --dir rack {command}") or "null")
+
+    def state(self, node):
+        return self.do("status")["machines"][node]["life"]
+
+    def when(self, text):
+        """The Unix time of the first such event."""
+        report = self.do("report")
+        for event in report["events"]:
+            if event["text"] == text:
+                return report["started"] / 1e3 + event["at"] / 1e9
+        raise Failed(f"the rack did not report {text!r}: {report['events']}")
+
+    def bmc(self, node):
+        """Host, port, user and password."""
+        node = self.nodes[node]
+        return *node["bmc"].split(":"), node["user"], node["password"]
+
+
+class Cluster:
+    def __init__(self, trial):
+        self.trial, self.processes = trial, {}
+        for n, host in MEMBERS.items():
+            addresses = f"--member-addr {host}:7101 --api-addr {host}:7201"
+            options = f"--dir m1 --id {n} {addresses} --heartbeat-addr {host}:7301"
+            if n == 1:
+                run(f"ha-supervisord init {options} --cluster bench")
+                self.tls = ssl.create_default_context(cafile="m1/ca.pem")
+                self.tls.load_cert_chain("m1/admin.pem", "m1/admin.key")
+                self.start(n)
+                until("the first leader", lambda: self.leads(1, self.connect(1)))
+            else:
+                run(f"ha-supervisord invite {options} --out {n}.bundle")
+                run(f"ha-supervisord join --dir m{n} --bundle {n}.bundle")
+                self.start(n)
+                run(f"{HACTL} member add {n} {addresses} --wait=60s")
+        self.rack = Rack(trial)
+        run(f"{HACTL} apply -f rack/inventory.toml")
+        until("node-1 to be healthy", lambda: self.node("node-1")["verdict"] == "healthy")
+
+    def start(self, n):
+        self.processes[n] = self.trial.start(f"m{n}", f"ha-supervisord run --dir m{n}")
+
+    def connect(self, n):
+        return HTTPSConnection(MEMBERS[n], 7201, context=self.tls, timeout=10)
+
+    def leads(self, n, connection):
+        return request(connection, "GET", "/healthz", accept=(200, 503))["leader"] == n
+
+    def commit(self, connection, serial):
+        request(connection, "POST", "/v1/nodes/node-2/cordon?force=true", {"on": serial % 2 == 0})
+
+    def node(self, name):
+        _, connection = leader(self, connect(self))
+        return next(node for node in request(connection, "GET", "/v1/nodes") if node["name"] == name)
