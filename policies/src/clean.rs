@@ -4,7 +4,7 @@
 //! erase them, it does before anybody else runs there; what could not be cleaned goes back to quarantine and says why.
 //! What it never does: clean a node of its own accord, or one that was not proven to be cut off.
 
-use crate::apply::{Story, node_key, wrong_state};
+use crate::apply::{Story, node_key};
 use crate::command::Rejected;
 use crate::plan::Intent;
 use crate::state::{ClusterState, NodeRecord, NodeState};

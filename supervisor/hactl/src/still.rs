@@ -10,7 +10,7 @@ use supervisor::api::answers::{
     PolicyDetail, Status,
 };
 use supervisor::api::explain::Explanation;
-use supervisor::api::{PolicyVersion, ProviderLine, SpareLine};
+use supervisor::api::{OperationLine, PolicyVersion, ProviderLine, SpareLine};
 
 /// An answer that can be compared with a later one.
 pub(crate) trait Still: Clone + PartialEq {
@@ -91,7 +91,16 @@ macro_rules! still_already {
     };
 }
 
-still_already!(NodeLine, InstanceLine, FailoverLine, PolicyDetail, PolicyVersion, SpareLine, ProviderLine);
+still_already!(
+    OperationLine,
+    NodeLine,
+    InstanceLine,
+    FailoverLine,
+    PolicyDetail,
+    PolicyVersion,
+    SpareLine,
+    ProviderLine
+);
 
 #[cfg(test)]
 mod tests {

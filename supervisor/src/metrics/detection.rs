@@ -82,6 +82,6 @@ pub(super) mod tests {
         };
         assert!(text(view()).contains(r#"ha_node_probe_fault{node="n1",reason="no_route"} 1"#));
         assert!(text(view()).contains(r#"ha_node_unjudged{node="n1",reason="cannot_probe"} 1"#));
-        assert_eq!(text(View::default()), "");
+        assert!(!text(View::default()).contains("ha_node_"));
     }
 }

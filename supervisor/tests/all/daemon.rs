@@ -98,7 +98,7 @@ impl Daemon {
                         drop(answer.send(Arc::new(console)));
                     }
                     Question::Census(cloud, deadline, answer) => {
-                        let census = executor.census(engine.state(), &cloud, deadline);
+                        let census = executor.census(engine.state().provider(&cloud), deadline);
                         drop(answer.send(census.await));
                     }
                     Question::CheckFence(..) => {}

@@ -3,9 +3,28 @@
 use crate::boot::apply;
 use crate::daemon::*;
 use axum::routing::get;
-use policies::{Check, Finding, Volume};
+use policies::*;
 use std::sync::Arc;
 use supervisor::{executor::Executor, outside::Devices, seal::Seal};
+
+/// What a new leader with this state asks first.
+fn first_check(state: ClusterState) -> (Check, Box<Provider>, Initiators) {
+    let (member, boot, index) = (MemberId(1), BootId(1), LogIndex(state.applied.0 + 1));
+    let proposal =
+        Proposal { at: Wall(0), by: "test".to_owned(), command: Command::TookOver { member, boot } };
+    let inputs = [
+        Input::Voters(vec![member]),
+        Input::Installed(Box::new(state)),
+        Input::Leader { leader: Some(member) },
+        Input::Applied { index, proposal },
+    ];
+    let mut engine = Engine::new(member, boot, "room");
+    let asked = |output| match output {
+        Output::Check { check, provider, expected } => Some((check, provider, expected)),
+        _ => None,
+    };
+    inputs.into_iter().flat_map(|input| engine.handle(Now::default(), input)).find_map(asked).unwrap()
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_name_of_the_active_node_or_of_a_fitting_spare_is_a_fault() {
@@ -15,7 +34,6 @@ async fn a_wrong_name_of_the_active_node_or_of_a_fitting_spare_is_a_fault() {
         .route("/v1/volumes/v1", get(async || r#"{"holders":["iqn.n1"],"sessions":[],"newest":0}"#))
         .route("/v1/config/initiators", get(async || r#"["iqn.n1","iqn.s1"]"#));
     tokio::spawn(async move { axum::serve(listener, storage).await });
-    let check = Check::Volume(Volume { provider: "stor".parse().unwrap(), volume: "v1".parse().unwrap() });
     for (active, hall, fault) in [
         ("iqn.n1", "b", None),
         ("iqn.node1", "b", Some("held by iqn.n1, but the initiator of n1 is iqn.node1")),
@@ -37,7 +55,8 @@ async fn a_wrong_name_of_the_active_node_or_of_a_fitting_spare_is_a_fault() {
         apply(&daemon, toml::from_str(&text).unwrap()).await;
         let seal = Seal::load(&daemon.home.seal_key(), &daemon.config.cluster.id).unwrap();
         let executor = Executor::new(daemon.store.clone(), Arc::new(Devices::new(seal, dir.path().into())));
-        match (executor.checker(&daemon.store.read(Clone::clone), check.clone()).await.1, fault) {
+        let (check, provider, expected) = first_check(daemon.store.read(Clone::clone));
+        match (executor.checker(check, &provider, expected).await.1, fault) {
             (Finding::Fine, None) => {}
             (Finding::Faulty(why), Some(fault)) if why.contains(fault) => {}
             other => panic!("{other:?}"),
