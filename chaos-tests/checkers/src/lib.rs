@@ -70,7 +70,7 @@ impl Scene {
 }
 
 /// What a thousand seeds must have reached at least once.
-pub const INTERESTING: [&str; 14] = [
+pub const INTERESTING: [&str; 15] = [
     "a client reads the newest state",
     "a failover begins during a backup",
     "a failover is done",
@@ -85,6 +85,7 @@ pub const INTERESTING: [&str; 14] = [
     "a volume is backed up while it is in use",
     "a volume's state is kept before it is given on",
     "isolation saves us: a proven node still has power",
+    "the cluster level rises in mid-failover",
 ];
 
 pub trait Checker: fmt::Debug + Send {

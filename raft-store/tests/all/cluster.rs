@@ -287,7 +287,9 @@ async fn a_reader_that_is_far_behind_skips_to_the_state_and_goes_on_from_there()
 
 /// Stops the leader of three. Returns the end of its lease, and when a follower was seen to have given it up.
 async fn succession(level: Level, election_max: Millis) -> (Mono, Mono) {
-    let cluster = Cluster::with_timing(3, raft_store::Timing { election_max, ..common::TIMING }).await;
+    let timing =
+        raft_store::Timing { election_max, propose_limit: Millis(4 * election_max.0), ..common::TIMING };
+    let cluster = Cluster::with_timing(3, timing).await;
     let old = cluster.leader().await;
     let command = Command::Lead { leader: LeaderEpoch(0), step: Step::Raise { level } };
     let (raised, _) = old.store.propose(Proposal { command, ..note("") }).await.unwrap();

@@ -293,7 +293,8 @@ async fn a_console_is_read_where_it_is_listened_to() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_larger_than_a_log_entry_is_applied_whole_or_not_at_all() {
     let (_dir, daemon) = cluster().await;
-    let command = Command::Lead { leader: LeaderEpoch(0), step: Step::Raise { level: Level::NEWEST } };
+    let leader = daemon.store.read(|state| state.leadership.unwrap().epoch);
+    let command = Command::Lead { leader, step: Step::Raise { level: Level::NEWEST } };
     let raise = Proposal { at: Wall(1), by: "test".to_owned(), command };
     daemon.store.propose(raise).await.unwrap().1.unwrap();
     let count = || daemon.store.read(|state| state.nodes.len());
