@@ -262,14 +262,18 @@ impl ClusterState {
     }
 
     fn batch(&mut self, story: &mut Story, steps: &[Step]) -> Result<(), Rejected> {
-        if steps.iter().any(|step| step.topic().is_none()) {
-            let why = "one of its steps needs an entry of its own".to_owned();
-            return Err(Rejected::BadValue { what: "the batch".to_owned(), why });
+        // All that could reject a step is checked first. Working on a copy would cost a pointer for each node.
+        for step in steps {
+            let why = || "one of its steps needs an entry of its own".to_owned();
+            let (_, node) = step
+                .topic()
+                .ok_or_else(|| Rejected::BadValue { what: "the batch".to_owned(), why: why() })?;
+            self.node(node)?;
+            if let Step::Discover { found, .. } = step {
+                found.check().map_err(|why| Rejected::BadValue { what: node_key(node), why })?;
+            }
         }
-        let mut next = self.clone();
-        steps.iter().try_for_each(|step| next.lead(story, step))?;
-        *self = next;
-        Ok(())
+        steps.iter().try_for_each(|step| self.lead(story, step))
     }
 
     fn discover(&mut self, story: &mut Story, node: &NodeId, found: &Capabilities) -> Result<(), Rejected> {

@@ -124,18 +124,7 @@ pub enum Output {
         means: Result<Means, Refusal>,
     },
     /// Ask the node's kernel.
-    Ask {
-        node: NodeId,
-        probe: Box<Probe>,
-        /// The BMC whose watchdog is read too.
-        watchdog: Option<FenceLevel>,
-        /// For how long this member has not heard it.
-        silent: Millis,
-        /// How often at the most.
-        count: u32,
-        /// Pause between two questions.
-        interval: Millis,
-    },
+    Ask(Ask),
     /// Read the node's power.
     ReadPower(FenceLevel),
     /// Read each outlet of this fencing level, which is of the driver `agent`. Must be answered.
@@ -150,6 +139,23 @@ pub enum Output {
     Watch { node: NodeId, limits: Limits, by: WatchedBy },
     /// Watch it no longer.
     Unwatch { node: NodeId },
+}
+
+/// A round of probes to a silent node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ask {
+    pub node: NodeId,
+    pub probe: Box<Probe>,
+    /// The BMC whose watchdog is read too.
+    pub watchdog: Option<FenceLevel>,
+    /// For how long this member has not heard it.
+    pub silent: Millis,
+    /// How often at the most.
+    pub count: u32,
+    /// Pause between two questions.
+    pub interval: Millis,
+    /// False if nothing waits for the answer: the node is fenced, or was never seen alive and is not being started.
+    pub urgent: bool,
 }
 
 /// How a node is watched. With another key it must be watched anew: its heartbeats would not be believed.
@@ -334,10 +340,14 @@ impl Engine {
         let rules = &policy.policy.detection;
         let (count, interval) = (rules.reprobe_count, rules.reprobe_interval);
         let silent = self.sights.silent_for(&node, now);
-        let Some(described) = self.state.nodes.get(&node).map(|record| &record.node) else { return };
-        let probe = Box::new(described.probe.clone());
-        let watchdog = probe.bmc_watchdog.then(|| self.state.fence_level(described, 0));
-        outputs.push(Output::Ask { node, probe, watchdog, silent, count, interval });
+        let Some(record) = self.state.nodes.get(&node) else { return };
+        let probe = Box::new(record.node.probe.clone());
+        let watchdog = probe.bmc_watchdog.then(|| self.state.fence_level(&record.node, 0));
+        let has_lived = record.verdict != Verdict::Unknown || self.sights.fell_silent(&node);
+        let urgent = has_lived && is_expected_alive(&self.state, record)
+            || record.drilling().is_some()
+            || self.state.plan_of_node(&node).is_some();
+        outputs.push(Output::Ask(Ask { node, probe, watchdog, silent, count, interval, urgent }));
     }
 
     fn read_power(&mut self, node: &NodeId, now: Mono, outputs: &mut Vec<Output>) {

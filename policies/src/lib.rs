@@ -73,7 +73,7 @@ pub use command::*;
 pub use concession::*;
 pub use coverage::{Cover, Coverage, Held, Loss};
 pub use drift::{Difference, Differences, Drift, Field};
-pub use engine::{Engine, Input, Output, WatchedBy};
+pub use engine::{Ask, Engine, Input, Output, WatchedBy};
 pub use fence_readiness::FenceReadiness;
 pub use gap::{Gap, gaps};
 pub use keys::{KEYS, Key, Kind};

@@ -105,11 +105,12 @@ impl Engine {
             differences: self.differences(),
             ..View::default()
         };
-        for node in self.state().nodes.keys() {
+        let read = |node: &NodeId| {
             let power = self.power_reading(node).map(|(power, at)| (power, now.mono.since(at)));
             let fence = self.fence_readiness(node, now.mono);
-            view.nodes.insert(node.clone(), NodeView { power, fence, ..NodeView::default() });
-        }
+            (node.clone(), NodeView { power, fence, ..NodeView::default() })
+        };
+        view.nodes = self.state().nodes.keys().map(read).collect();
         for (report, at) in self.reports() {
             let report_age = now.mono.since(at);
             let (domain, doubt) = (report.domain.clone(), report.doubt.clone());
@@ -123,9 +124,11 @@ impl Engine {
                     node.probe_faults.extend(fault.map(|fault| (report.member, fault)));
                 }
             }
-            for (node, sight) in &report.sights {
-                if let Some(node) = view.nodes.get_mut(node) {
-                    node.sights.insert(report.member, sight.clone());
+            // Both are in the order of names, so walking them together spares a search for each node.
+            let mut sights = report.sights.iter().peekable();
+            for (name, node) in &mut view.nodes {
+                while let Some((seen, sight)) = sights.next_if(|(seen, _)| *seen <= name) {
+                    node.sights.extend((seen == name).then(|| (report.member, sight.clone())));
                 }
             }
         }

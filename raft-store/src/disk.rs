@@ -35,6 +35,8 @@ const ACQUAINTANCES: &str = "acquaintances";
 const HEAD: &str = "head";
 const DATA: &str = "data";
 
+/// Only the newest entries are read often. redb's default of 1 GiB would keep every snapshot and large document in memory.
+const CACHE_BYTES: usize = 8 << 20;
 /// Most queued writes that become one transaction. Bounds the memory of a transaction, not its safety.
 const BATCH_MAX: usize = 1024;
 
@@ -406,6 +408,7 @@ impl Disk {
 pub(crate) fn engine_settings() -> redb::Builder {
     let mut settings = Database::builder();
     settings.set_check_integrity_on_open(true);
+    settings.set_cache_size(CACHE_BYTES);
     settings
 }
 

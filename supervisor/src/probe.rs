@@ -5,6 +5,7 @@
 
 mod http;
 mod ping;
+pub(crate) mod queue;
 mod recent;
 mod reply;
 mod tcp;

@@ -19,10 +19,10 @@ use crate::seal::{Seal, Secret};
 use crate::{clock, probe};
 use fencing::{Console, Look};
 use ha_agent::key::Key;
-use policies::watch::Limits;
+use policies::watch::{Change, Limits};
 use policies::{
-    BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, NodeId, Output, Probe, Proposal,
-    ProviderId, Refusal, Report, View,
+    Ask, BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, Mono, NodeId, Output, Probe,
+    Proposal, ProviderId, Refusal, Report, View,
 };
 use provisioning::inventory::Census;
 use raft_store::{Store, StoreEvent, Tape};
@@ -39,8 +39,9 @@ const TICK: Duration = Duration::from_millis(20);
 pub const VIEW_EVERY: Duration = Duration::from_millis(100);
 /// How often it is looked after which consoles are to be listened to. A pass over all nodes.
 const LISTEN_EVERY: Duration = Duration::from_secs(1);
-/// In a large cluster both wait this long for each node: 2 s at 10,000. Lower: they take more than 1 % of a core each.
-const PAUSE_PER_NODE: Duration = Duration::from_micros(200);
+/// In a large cluster views wait this long for each node (4 s at 10,000), and consoles twice as long.
+/// Lower: they take more than 1 % of a core each.
+const PAUSE_PER_NODE: Duration = Duration::from_micros(400);
 /// Log entries that wait for the loop. Lower: a start, which replays up to 5,000, leaves them out of the counters. Higher: more memory.
 const BACKLOG_MAX: usize = 8192;
 /// Findings that wait for the loop. A full queue slows the tasks that wait for devices, never the loop.
@@ -110,6 +111,8 @@ pub enum Question {
 struct Loop<O: Outside> {
     store: Store,
     ears: mpsc::Sender<ingest::Command>,
+    /// Probes of silent nodes, each with the time when it was wanted.
+    asks: probe::queue::Queue<(Ask, Mono)>,
     poll: Poll,
     /// Of the nodes in `poll`.
     probes: BTreeMap<NodeId, Probe>,
@@ -156,6 +159,7 @@ impl<O: Outside> Runtime<O> {
         let mut body = Loop {
             store,
             ears,
+            asks: probe::queue::Queue::new(),
             poll,
             probes: BTreeMap::new(),
             executor,
@@ -219,6 +223,9 @@ impl<O: Outside> Loop<O> {
         if let Input::PowerRead { node, .. } = &input {
             self.reading_power.remove(node);
         }
+        if let Input::Changed { node, change: Change::Heard { .. } } = &input {
+            self.asks.cancel(node);
+        }
         let led = self.engine.leads().is_some();
         let outputs = self.engine.handle(now, input);
         self.executor.lead(self.engine.leads());
@@ -235,6 +242,7 @@ impl<O: Outside> Loop<O> {
         match finding {
             Finding::Input(input) => self.feed(input),
             Finding::Asked(node, answer) => {
+                self.asks.ended();
                 let answers = answer.answers();
                 self.notice(&node, answer);
                 self.feed(Input::Asked { node, answers });
@@ -288,6 +296,7 @@ impl<O: Outside> Loop<O> {
 
     fn tick(&mut self) {
         self.poll();
+        self.begin_probes();
         let supported = self.store.supported();
         if supported != self.supported {
             self.supported = supported;
@@ -303,7 +312,7 @@ impl<O: Outside> Loop<O> {
             self.answer(question);
         }
         let pause = PAUSE_PER_NODE * u32::try_from(self.engine.state().nodes.len()).unwrap_or(u32::MAX);
-        if self.listened.elapsed() >= LISTEN_EVERY.max(pause) {
+        if self.listened.elapsed() >= LISTEN_EVERY.max(2 * pause) {
             self.listened = Instant::now();
             self.feed(Input::MayPing(self.outside.may_ping()));
             self.metrics.detection.show(&self.view.borrow());

@@ -156,7 +156,9 @@ pub(crate) fn admit_order(state: &ClusterState, action: &Action, order: Order) -
         let why = "it has no fence device; add one under `fencing`".to_owned();
         return Err(Rejected::BadValue { what: node_key(action.node()), why });
     }
-    Ok(Admitted::Node { event: format!("{} asked to {action}: {}", order.by, order.reason), order })
+    let wish =
+        if let Action::ShutDown { node } = action { format!("shut down {node}") } else { action.to_string() };
+    Ok(Admitted::Node { event: format!("{} asked to {wish}: {}", order.by, order.reason), order })
 }
 
 /// Also while a failover runs: then it is not sent, and that is its end.

@@ -49,17 +49,24 @@ fn differing<'a, T: PartialEq>(
 
 fn objects(documents: &Documents) -> serde_json::Result<BTreeMap<String, Keys>> {
     let mut objects = BTreeMap::new();
-    let kinds = serde_json::to_value(documents)?;
-    for (kind, list) in kinds.as_object().into_iter().flatten() {
-        for object in list.as_array().into_iter().flatten() {
-            let mut keys = Keys::new();
-            flatten("", object, &mut keys);
-            if let Some(Value::String(name)) = keys.remove("name") {
-                objects.insert(format!("{kind}/{name}"), keys);
-            }
+    let Documents { providers, nodes, instances, policies } = documents;
+    let all = each("provider", providers).chain(each("node", nodes));
+    for (kind, object) in all.chain(each("instance", instances)).chain(each("policy", policies)) {
+        let mut keys = Keys::new();
+        flatten("", &object?, &mut keys);
+        if let Some(Value::String(name)) = keys.remove("name") {
+            objects.insert(format!("{kind}/{name}"), keys);
         }
     }
     Ok(objects)
+}
+
+/// One at a time: as a tree of values an object takes several kilobytes.
+fn each<T: Serialize>(
+    kind: &'static str,
+    list: &[T],
+) -> impl Iterator<Item = (&'static str, serde_json::Result<Value>)> {
+    list.iter().map(move |object| (kind, serde_json::to_value(object)))
 }
 
 fn flatten(path: &str, value: &Value, keys: &mut Keys) {

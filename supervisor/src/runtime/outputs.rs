@@ -17,14 +17,9 @@ impl<O: Outside> Loop<O> {
                     Some(Finding::Input(Input::Ended { token: effect.token, outcome }))
                 });
             }
-            Output::Ask { node, probe: asked, watchdog, silent, count, interval } => {
-                let (outside, interval) = (Arc::clone(&self.outside), Duration::from_millis(interval.0));
-                let watchdog = watchdog.and_then(|at| outside.power(&at).ok());
-                self.work(async move {
-                    let answer = outside.ask(&asked, About::Kernel, count, interval);
-                    let answer = probe::with_watchdog(answer, watchdog, silent, interval * count).await;
-                    Some(Finding::Asked(node, answer))
-                });
+            Output::Ask(ask) => {
+                self.asks.push(ask.node.clone(), ask.urgent, (ask, clock::mono()));
+                self.begin_probes();
             }
             Output::ReadPower(at) => self.read_power(&at),
             Output::ReadOutlets { at, ticket } => self.read_outlets(&at, ticket),
@@ -52,9 +47,24 @@ impl<O: Outside> Loop<O> {
                 self.poll.forget(&node);
                 self.probes.remove(&node);
                 self.unasked.remove(&node);
+                self.asks.cancel(&node);
                 self.recorder.unwatched(clock::now(), &node);
                 self.tell_ears(ingest::Command::Forget { node });
             }
+        }
+    }
+
+    pub(super) fn begin_probes(&mut self) {
+        let now = clock::mono();
+        while let Some((ask, queued)) = self.asks.pop(now) {
+            let (outside, interval) = (Arc::clone(&self.outside), Duration::from_millis(ask.interval.0));
+            let watchdog = ask.watchdog.and_then(|at| outside.power(&at).ok());
+            let silent = Millis(ask.silent.0.saturating_add(now.since(queued).0));
+            self.work(async move {
+                let answer = outside.ask(&ask.probe, About::Kernel, ask.count, interval);
+                let answer = probe::with_watchdog(answer, watchdog, silent, interval * ask.count).await;
+                Some(Finding::Asked(ask.node, answer))
+            });
         }
     }
 
