@@ -12,7 +12,7 @@ use crate::frame::{
     PROTOCOL, Purpose, Refusal, SNAPSHOT_BYTES_MAX, Voted, Welcome,
 };
 use crate::gate::Gate;
-use crate::ground::{Door, Knock, Proven, Stream};
+use crate::ground::{Door, Knock, Proven, Stream, Wire};
 use crate::identity::Identity;
 use crate::inbox::Inbox;
 use crate::peers::Acquaintances;
@@ -47,6 +47,7 @@ pub(crate) struct Service {
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) events: mpsc::UnboundedSender<StoreEvent>,
     pub(crate) timing: Timing,
+    pub(crate) wire: Arc<dyn Wire>,
     /// Held for reading while openraft hears a leader, and for writing while it is decided whether to campaign.
     pub(crate) hearing: RwLock<()>,
 }
@@ -313,16 +314,16 @@ impl Session<'_> {
         let timing = self.service.timing;
         let turn = succession::turn(&self.service.raft, leader, lease, timing.heartbeat);
         let Some(turn) = turn.filter(|_| lease <= timing.election_max) else { return Ok(()) };
-        // The leader's last calls on its other connections may arrive after this one has closed.
-        let closed = tokio::time::Instant::now();
-        loop {
-            match self.campaign_after(leader, turn).await {
-                Err(Refused::Promised(ago)) if closed.elapsed() < 2 * turn => {
-                    tokio::time::sleep(turn.saturating_sub(ago)).await;
-                }
-                done => return done,
-            }
+        if !succession::is_gone(&self.service.raft, &*self.service.wire, leader.member, timing.heartbeat)
+            .await
+        {
+            return Ok(());
         }
+        match self.campaign_after(leader, turn).await {
+            Err(Refused::Promised(ago)) => tokio::time::sleep(turn.saturating_sub(ago)).await,
+            done => return done,
+        }
+        self.campaign_after(leader, turn).await
     }
 
     /// Campaigns if we follow `leader` and have not heard it for so long. While this is decided openraft hears no leader,

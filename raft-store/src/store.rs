@@ -218,7 +218,12 @@ impl Store {
             Acquaintances::open(Arc::clone(&disk), Arc::clone(&state), settings.supports).map_err(damaged)?,
         );
         let network = Network {
-            peers: Arc::new(Peers::new(home.identity.clone(), wire, timing, Arc::clone(&acquaintances))),
+            peers: Arc::new(Peers::new(
+                home.identity.clone(),
+                Arc::clone(&wire),
+                timing,
+                Arc::clone(&acquaintances),
+            )),
             gate: Arc::clone(&gate),
             last_sent: Arc::default(),
             pause: Duration::from_millis(timing.heartbeat.0),
@@ -239,6 +244,7 @@ impl Store {
             acquaintances,
             events: events.clone(),
             timing,
+            wire,
             hearing: RwLock::default(),
         };
         let closing = Arc::new(AtomicBool::new(false));

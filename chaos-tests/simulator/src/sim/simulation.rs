@@ -148,8 +148,9 @@ impl Simulation {
         for member in wanted {
             let joined = |simulation: &Simulation| simulation.voters().contains(&member);
             let ask = |inner: &mut Inner| {
-                if member.0 > 1
-                    && let Some(calls) = &inner.process(MemberId(1)).calls
+                // Leadership may move while the cluster forms.
+                for calls in
+                    inner.processes.values().filter_map(|it| it.calls.as_ref()).filter(|_| member.0 > 1)
                 {
                     drop(calls.send(Call::Admit(member)));
                 }
