@@ -140,7 +140,7 @@ fn round(members: &mut [Member; 3], input: impl Fn() -> Input) -> bool {
                     queue.extend([1, 2].map(|next| ((to + next) % 3, Input::Report(report.clone()))));
                 }
                 Output::Ask(Ask { node, .. }) => {
-                    queue.push_back((to, Input::Asked { node, answers: Ok(false) }))
+                    queue.push_back((to, Input::Asked { node, answers: Ok(false) }));
                 }
                 Output::Propose { command: Command::Lead { step, .. }, .. } => {
                     judged |= matches!(step, Step::Judge { verdict: Verdict::Failed(_), .. });
