@@ -414,6 +414,7 @@ fn tend(inner: &mut Inner, script: &Script) {
         inner.propose("operator", Command::Arm { reason: "sim".to_owned() });
     }
     evacuate_by_hand(inner, &state);
+    restock(inner, &state);
     let wanted = script.policy.clone();
     if state.policies.iter().any(|(name, record)| name.as_str() == "sim" && record.policy != wanted) {
         inner.change_policy(|now| *now = wanted);
@@ -440,6 +441,15 @@ fn tend(inner: &mut Inner, script: &Script) {
         if record.state == NodeState::Spare {
             inner.lose_power(name);
         }
+    }
+}
+
+/// A hot spare that was switched off counts as failed. When no other is left, operators send one through quarantine.
+fn restock(inner: &mut Inner, state: &ClusterState) {
+    let mut spares = state.nodes.values().filter(|record| record.state == NodeState::Spare);
+    let none_left = spares.clone().all(|spare| matches!(spare.verdict, policies::Verdict::Failed(_)));
+    if let Some(spare) = spares.next().filter(|_| none_left) {
+        inner.propose("operator", Command::Fence { node: spare.node.name.clone(), reason: "sim".to_owned() });
     }
 }
 
