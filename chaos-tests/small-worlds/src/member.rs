@@ -50,9 +50,7 @@ impl Member {
     pub(crate) fn handle(&mut self, now: Now, input: Input) -> Vec<Output> {
         self.touched = true;
         self.history = hash_of(&(self.history, now.mono.0, format!("{input:?}")));
-        let outputs = self.engine.handle(now, input);
-        assert_eq!(self.engine.differences(), 0, "a short pass differs from the full one");
-        outputs
+        self.engine.handle(now, input)
     }
 
     /// What the entry's index will be called. Twice the same thing gets two names.

@@ -137,6 +137,14 @@ impl World {
         for output in Arc::make_mut(&mut self.members[member]).handle(now, input) {
             self.carry_out(member, output);
         }
+        // That shortcut puts two instances on one node, which `apply` never does and the index cannot hold.
+        if !self.rules.takes(Shortcut::NoCompareAndSet) {
+            assert_eq!(
+                self.members[member].engine.differences(),
+                0,
+                "a short pass differs from the full one"
+            );
+        }
     }
 
     fn carry_out(&mut self, member: usize, output: Output) {
