@@ -81,9 +81,23 @@ fn decode<T: DeserializeOwned>(bytes: &[u8], what: impl FnOnce() -> String) -> R
     seal::open(bytes).map_err(|source| DiskError::Record { what: what(), source: Arc::new(source) })
 }
 
+/// Log entries as they are stored, each with its key.
+pub(crate) struct Records(Vec<([u8; 8], Vec<u8>)>);
+
+impl Records {
+    pub(crate) fn of(entries: &[LogEntry]) -> Result<Records, DiskError> {
+        let record = |entry: &LogEntry| Ok((entry.id.index.to_be_bytes(), encode("a log entry", entry)?));
+        entries.iter().map(record).collect::<Result<_, _>>().map(Records)
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.iter().map(|(_, record)| record.len()).sum()
+    }
+}
+
 /// One change. Everything is encoded before it is queued, so that the writer has nothing left to refuse.
 enum Write {
-    Append(Vec<([u8; 8], Vec<u8>)>),
+    Append(Records),
     Truncate { from: u64 },
     Purge { upto: u64, record: Vec<u8> },
     Meta { key: &'static str, record: Vec<u8> },
@@ -228,9 +242,15 @@ impl Disk {
     // --- writing ---
 
     pub(crate) async fn append(&self, entries: &[LogEntry]) -> Result<(), DiskError> {
-        let record = |entry: &LogEntry| Ok((entry.id.index.to_be_bytes(), encode("a log entry", entry)?));
-        let entries = entries.iter().map(record).collect::<Result<_, DiskError>>()?;
-        self.write(Write::Append(entries)).await
+        self.begin_append(Records::of(entries)?).await
+    }
+
+    /// Queues the records at once; the future only waits.
+    pub(crate) fn begin_append(
+        &self,
+        records: Records,
+    ) -> impl Future<Output = Result<(), DiskError>> + use<> {
+        self.write(Write::Append(records))
     }
 
     /// Forgets the entries from `from` on.
@@ -260,12 +280,13 @@ impl Disk {
         self.write(Write::Snapshot { last: head.last, head: record, data }).await
     }
 
-    async fn write(&self, write: Write) -> Result<(), DiskError> {
+    fn write(&self, write: Write) -> impl Future<Output = Result<(), DiskError>> + use<> {
         let (done, answer) = oneshot::channel();
-        let queue =
-            self.queue.lock().unwrap_or_else(PoisonError::into_inner).clone().ok_or(DiskError::Closed)?;
-        queue.send(Queued { write, done }).map_err(|_gone| DiskError::Closed)?;
-        answer.await.map_err(|_gone| DiskError::Closed)?
+        if let Some(queue) = &*self.queue.lock().unwrap_or_else(PoisonError::into_inner) {
+            // If the writer has ended, `done` is dropped, and the answer says so.
+            drop(queue.send(Queued { write, done }));
+        }
+        async { answer.await.map_err(|_gone| DiskError::Closed)? }
     }
 
     // --- reading ---
@@ -429,7 +450,7 @@ fn begin(db: &Database) -> Result<WriteTransaction, DiskError> {
 
 fn write(transaction: &WriteTransaction, write: Write) -> Result<(), DiskError> {
     match write {
-        Write::Append(entries) => {
+        Write::Append(Records(entries)) => {
             let mut log = transaction.open_table(LOG).map_err(engine("open the log"))?;
             for (index, record) in entries {
                 log.insert(index, record.as_slice()).map_err(engine("append to the log"))?;

@@ -55,6 +55,7 @@ mod real;
 mod seal;
 mod store;
 mod succession;
+mod tail;
 #[cfg(test)]
 mod tests;
 mod tls_wire;

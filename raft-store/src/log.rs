@@ -1,10 +1,11 @@
 //! openraft's view of the store: the log and the vote.
 //!
 //! Why it exists: to close two traps of openraft 0.9 (see ADR 0003) and to translate.
-//! What it never does: keep anything that is not on disk.
+//! What it never does: let a follower acknowledge, or a leader commit, what is not on disk (`tail.rs`).
 
 use crate::disk::{Disk, DiskError};
-use crate::types::{Entry, LogEntry, Types, Vote};
+use crate::tail::Tail;
+use crate::types::{Entry, Types, Vote};
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, LogId, LogState, OptionalSend, RaftLogReader, StorageError, StorageIOError};
 use policies::causes;
@@ -20,8 +21,11 @@ const REPLICATE_BYTES_MAX: usize = 128 << 10;
 /// The log, as openraft wants it. Cheap to clone: every replication task has one.
 #[derive(Clone, Debug)]
 pub(crate) struct Log {
-    pub(crate) me: u64,
-    pub(crate) disk: Arc<Disk>,
+    me: u64,
+    disk: Arc<Disk>,
+    pub(crate) tail: Tail,
+    /// The newest vote that this process saved made us leader.
+    leads: bool,
 }
 
 type IoError = StorageIOError<u64>;
@@ -31,9 +35,19 @@ fn wrap(kind: fn(AnyError) -> IoError) -> impl Fn(DiskError) -> StorageError<u64
 }
 
 impl Log {
+    pub(crate) fn new(me: u64, disk: Arc<Disk>) -> Log {
+        Log { me, disk, tail: Tail::default(), leads: false }
+    }
+
     fn entries(&self, from: u64, until: u64, bytes_max: usize) -> Result<Vec<Entry>, DiskError> {
-        let entries = self.disk.entries(from, until, bytes_max)?;
-        Ok(entries.into_iter().map(Entry::from).collect())
+        let (stored, newest) = self.tail.read(from, until, bytes_max);
+        if from >= stored {
+            return Ok(newest);
+        }
+        let older = self.disk.entries(from, stored, bytes_max)?;
+        // A limited read may end early, and must if the disk has used up the limit.
+        let newest = if bytes_max == usize::MAX || older.is_empty() { newest } else { vec![] };
+        Ok(older.into_iter().map(Entry::from).chain(newest).collect())
     }
 }
 
@@ -68,6 +82,7 @@ impl RaftLogStorage<Types> for Log {
     type LogReader = Log;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError<u64>> {
+        self.tail.on_disk(u64::MAX).await.map_err(wrap(IoError::write_logs))?;
         let bounds = self.disk.bounds().map_err(wrap(IoError::read_logs))?;
         Ok(LogState {
             last_purged_log_id: bounds.purged.map(LogId::from),
@@ -80,6 +95,7 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_vote(&mut self, vote: &openraft::Vote<u64>) -> Result<(), StorageError<u64>> {
+        self.leads = vote.committed && vote.leader_id.node_id == self.me;
         self.disk.save_vote(Vote::from(*vote)).await.map_err(wrap(IoError::write_vote))
     }
 
@@ -93,6 +109,7 @@ impl RaftLogStorage<Types> for Log {
     }
 
     async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> Result<(), StorageError<u64>> {
+        self.tail.on_disk(committed.map_or(0, |id| id.index)).await.map_err(wrap(IoError::write_logs))?;
         self.disk.save_committed(committed.map(Into::into)).map_err(wrap(IoError::write))
     }
 
@@ -106,17 +123,21 @@ impl RaftLogStorage<Types> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<LogEntry> = entries.into_iter().map(|entry| LogEntry::from(&entry)).collect();
-        let result = self.disk.append(&entries).await;
+        let mut result = self.tail.push(&self.disk, entries.into_iter().collect()).await;
+        if result.is_ok() && !self.leads {
+            result = self.tail.on_disk(u64::MAX).await;
+        }
         callback.log_io_completed(result.clone().map_err(io::Error::other));
         result.map_err(wrap(IoError::write_logs))
     }
 
     async fn truncate(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {
+        self.tail.clear().await.map_err(wrap(IoError::write_logs))?;
         self.disk.truncate(log_id.index).await.map_err(wrap(IoError::write_logs))
     }
 
     async fn purge(&mut self, log_id: LogId<u64>) -> Result<(), StorageError<u64>> {
+        self.tail.clear().await.map_err(wrap(IoError::write_logs))?;
         self.disk.purge(log_id.into()).await.map_err(wrap(IoError::write_logs))
     }
 }

@@ -12,6 +12,7 @@ use crate::frame::{
 use crate::gate::Gate;
 use crate::link::CallError;
 use crate::peers::{Links, Peers, SNAPSHOT_CALL_LIMIT};
+use crate::tail::Tail;
 use crate::types::{Address, LogEntry, LogId, SnapshotHead, Types, Vote};
 use openraft::error::{Fatal, RPCError, RaftError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{Backoff, RPCOption};
@@ -34,6 +35,7 @@ type RpcError = RPCError<u64, Address, RaftError<u64>>;
 pub(crate) struct Network {
     pub(crate) peers: Arc<Peers>,
     pub(crate) gate: Arc<Gate>,
+    pub(crate) tail: Tail,
     /// When we last sent an append call or heartbeat to anybody, in [`boottime`] milliseconds.
     pub(crate) last_sent: Arc<AtomicU64>,
     /// Pause of openraft's replication after a call that did not reach the member.
@@ -44,6 +46,7 @@ pub(crate) struct Network {
 pub(crate) struct Client {
     member: u64,
     links: Links,
+    tail: Tail,
     gate: Arc<Gate>,
     last_sent: Arc<AtomicU64>,
     pause: Duration,
@@ -55,7 +58,7 @@ impl RaftNetworkFactory<Types> for Network {
     async fn new_client(&mut self, member: u64, address: &Address) -> Client {
         let links = self.peers.links(member, &address.peer);
         let (gate, last_sent) = (Arc::clone(&self.gate), Arc::clone(&self.last_sent));
-        Client { member, links, gate, last_sent, pause: self.pause }
+        Client { member, links, tail: self.tail.clone(), gate, last_sent, pause: self.pause }
     }
 }
 
@@ -148,6 +151,8 @@ impl RaftNetwork<Types> for Client {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, RpcError> {
+        let committed = request.leader_commit.map_or(0, |id| id.index);
+        self.tail.on_disk(committed).await.map_err(|error| Unreachable::new(&error))?;
         let appended = self.append(request, option.hard_ttl()).await.map_err(|error| unreachable(&error))?;
         Ok(match appended {
             Appended::All => AppendEntriesResponse::Success,

@@ -59,7 +59,7 @@ pub enum StoreEvent {
 /// How far the log is; for people and metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// The last entry on our disk.
+    /// The last entry in our log.
     pub last: Option<LogIndex>,
     /// The last entry applied here.
     pub applied: Option<LogIndex>,
@@ -217,7 +217,9 @@ impl Store {
         let acquaintances = Arc::new(
             Acquaintances::open(Arc::clone(&disk), Arc::clone(&state), settings.supports).map_err(damaged)?,
         );
+        let log = Log::new(me.0, Arc::clone(&disk));
         let network = Network {
+            tail: log.tail.clone(),
             peers: Arc::new(Peers::new(
                 home.identity.clone(),
                 Arc::clone(&wire),
@@ -228,7 +230,6 @@ impl Store {
             last_sent: Arc::default(),
             pause: Duration::from_millis(timing.heartbeat.0),
         };
-        let log = Log { me: me.0, disk: Arc::clone(&disk) };
         let core = core_config(&settings, home.fresh)?;
         let raft = Raft::new(me.0, Arc::new(core), network.clone(), log, machine).await;
         let raft = raft.map_err(|error| OpenError::Core(causes(&error)))?;

@@ -45,7 +45,7 @@ impl StoreBuilder<Types, Log, Machine, TempDir> for Builder {
         let (_history, recorder) = history::open(dir.path().join("history"), Millis::secs(86_400));
         let (events, _receiver) = tokio::sync::mpsc::unbounded_channel();
         let machine = Machine::open(Arc::clone(&disk), events, recorder).unwrap();
-        Ok((dir, Log { me: ME.0, disk }, machine))
+        Ok((dir, Log::new(ME.0, disk), machine))
     }
 }
 
@@ -132,7 +132,7 @@ async fn a_call_takes_entries_up_to_its_size_but_never_none() {
 async fn our_own_committed_vote_comes_back_uncommitted_and_anybody_elses_as_it_was() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Arc::new(open(dir.path()).disk);
-    let mut log = Log { me: ME.0, disk: Arc::clone(&disk) };
+    let mut log = Log::new(ME.0, Arc::clone(&disk));
     disk.save_vote(Vote { term: 7, member: ME.0, committed: true }).await.unwrap();
     assert_eq!(log.read_vote().await.unwrap(), Some(openraft::Vote::new(7, ME.0)));
     disk.save_vote(Vote { term: 8, member: 1, committed: true }).await.unwrap();
@@ -394,7 +394,7 @@ async fn the_log_is_read_by_any_range() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Arc::new(open(dir.path()).disk);
     disk.append(&(0..5).map(|index| entry(index, "x")).collect::<Vec<_>>()).await.unwrap();
-    let mut log = Log { me: ME.0, disk };
+    let mut log = Log::new(ME.0, disk);
     async fn read(
         log: &mut Log,
         range: impl std::ops::RangeBounds<u64> + Clone + std::fmt::Debug + Send,
