@@ -483,8 +483,9 @@ impl Store {
     /// Stops and closes everything. Queued writes are finished; every later call fails.
     pub async fn shutdown(&self) {
         self.inner.closing.store(true, Ordering::SeqCst);
-        let tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
-        drop(tasks);
+        let mut tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        // Awaited, so that the port is free for the next start.
+        tasks.shutdown().await;
         if let Err(error) = self.inner.raft.shutdown().await {
             tracing::warn!(%error, "the Raft core did not stop cleanly");
         }
