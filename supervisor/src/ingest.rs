@@ -13,47 +13,30 @@
 
 mod answer;
 pub(crate) mod join;
+mod socket;
 
 use crate::{clock, flight};
 pub use answer::Answered;
-use answer::{Answers, Outbox};
-use ha_agent::inventory::{self, BadInventory, INVENTORY_BYTES_MAX};
+use answer::Answers;
+use ha_agent::inventory::{self, BadInventory};
 use ha_agent::key::Key;
 use ha_agent::wire::{BEAT_BYTES, NodeTag, WireError, peek_tag, verify};
-use nix::errno::Errno;
-use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, recvmmsg, setsockopt, sockopt};
 use policies::watch::{Change, Limits, Seen, Slot, Watch};
 use policies::{Capabilities, MemberId, Millis, Mono, NodeId};
 use raft_store::Tape;
+use socket::Socket;
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::io::{self, IoSliceMut};
+use std::io;
 use std::net::SocketAddr;
-use std::os::fd::AsRawFd;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::io::Interest;
-use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::MissedTickBehavior;
-use tracing::{error, info};
+use tokio::time::{Instant, sleep};
+use tracing::error;
 
-/// Datagrams read by one system call. Measured: 0.75 µs each, one by one 0.95 µs; 256 at once gain nothing more.
-const BATCH: usize = 64;
-/// A byte more than the longest datagram of ours, so that a longer one is seen to be longer.
-const BUFFER_BYTES: usize = INVENTORY_BYTES_MAX + 1;
-/// Wished-for receive buffer: about 90,000 heartbeats, which bridges a stall of a second at 20,000 nodes. Smaller: a
-/// stall of this process drops heartbeats; larger: only memory that the kernel takes when it needs it.
-const RECEIVE_BUFFER_BYTES: usize = 64 << 20;
-/// Batches read at once before other work gets a turn: twice the receive buffer, so that all that had arrived when a
-/// tick began is read before silence is looked for, and a flood cannot stop the ticks.
-const BATCHES_AT_ONCE_MAX: usize = 2 * RECEIVE_BUFFER_BYTES / 768 / BATCH;
-/// How often deadlines are looked at: the step of the wheel.
-const TICK: Duration = Duration::from_millis(policies::watch::STEP_MS);
-/// Above so many nodes, heartbeats gather for so long between two reads: waking up costs ten times as much as a heartbeat. Longer: at
-/// 20,000 nodes they overflow the receive buffer that Linux gives by default.
-const GATHER: (usize, Duration) = (100, Duration::from_millis(3));
 /// Commands that wait for the ingest: two for each node of the largest cluster.
 const COMMANDS_MAX: usize = 2 * policies::OBJECTS_MAX;
 /// Batches of news that wait for the loop; the ingest keeps further ones.
@@ -158,7 +141,7 @@ impl Ears {
 }
 
 pub struct Ingest {
-    socket: UdpSocket,
+    socket: Socket,
     local: SocketAddr,
     table: Table,
     tape: Tape,
@@ -170,19 +153,7 @@ impl Ingest {
     /// # Errors
     /// [`IngestError::Open`] if the address cannot be bound.
     pub fn bind(at: SocketAddr, counters: Arc<Counters>) -> Result<Self, IngestError> {
-        let open = || {
-            let socket = std::net::UdpSocket::bind(at)?;
-            socket.set_nonblocking(true)?;
-            // Beyond net.core.rmem_max only with CAP_NET_ADMIN; without it the kernel gives what it allows (socket(7)).
-            if setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES).is_err() {
-                setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES)?;
-            }
-            let bytes = nix::sys::socket::getsockopt(&socket, sockopt::RcvBuf)?;
-            let local = socket.local_addr()?;
-            info!(%local, receive_buffer_bytes = bytes, "listening for heartbeats");
-            Ok((UdpSocket::from_std(socket)?, local))
-        };
-        let (socket, local) = open().map_err(|source| IngestError::Open { at, source })?;
+        let (socket, local) = Socket::bind(at).map_err(|source| IngestError::Open { at, source })?;
         Ok(Ingest { socket, local, table: Table::new(clock::mono(), counters), tape: Tape::none() })
     }
 
@@ -212,9 +183,7 @@ impl Ingest {
         mut commands: mpsc::Receiver<Command>,
         batches: mpsc::Sender<Batch>,
     ) -> Result<(), IngestError> {
-        let mut ticks = tokio::time::interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut buffers = vec![[0; BUFFER_BYTES]; BATCH];
+        let mut tick = pin!(sleep(Duration::ZERO));
         let mut waiting: VecDeque<Batch> = VecDeque::new();
         let read = |source| IngestError::Receive { source };
         loop {
@@ -229,21 +198,13 @@ impl Ingest {
                     (Ok(_), None) => {}
                     (Err(_), _) => return Ok(()),
                 },
-                _ = ticks.tick(), if has_room => {
-                    // What has arrived comes before silence: a stall of this task must not look like dead nodes. Asks
-                    // the kernel, since tokio may not have noticed yet that there is something to read.
-                    or_empty(drain(&self.socket, &mut buffers, &mut self.table)).map_err(read)?;
+                () = &mut tick, if has_room => {
+                    // What has arrived comes before silence: a stall of this task must not look like dead nodes.
+                    let pause = self.socket.read_on_time(&mut self.table).map_err(read)?;
                     self.table.tick(clock::mono());
+                    tick.as_mut().reset(Instant::now() + pause);
                 }
-                ready = self.socket.readable(), if has_room => {
-                    ready.map_err(read)?;
-                    let Ingest { socket, table, .. } = &mut self;
-                    let drained = socket.try_io(Interest::READABLE, || drain(socket, &mut buffers, table));
-                    or_empty(drained).map_err(read)?;
-                    if self.table.slots.len() > GATHER.0 {
-                        tokio::time::sleep(GATHER.1).await;
-                    }
-                }
+                ready = self.socket.read_when_ready(&mut self.table), if has_room => ready.map_err(read)?,
             }
             if let Some(batch) = self.table.take_news() {
                 waiting.push_back(batch);
@@ -254,59 +215,6 @@ impl Ingest {
                 self.tape.keep(gaps.into_iter().map(|(node, gap)| flight::gap(now, node, gap)).collect());
             }
         }
-    }
-}
-
-/// Reads all that has arrived, until the limit (`Ok`) or until nothing is left (`WouldBlock`, as tokio wants to know).
-fn drain(socket: &UdpSocket, buffers: &mut [[u8; BUFFER_BYTES]], table: &mut Table) -> io::Result<()> {
-    let mut headers = MultiHeaders::preallocate(buffers.len(), None);
-    let mut outbox = Outbox::default();
-    for _ in 0..BATCHES_AT_ONCE_MAX {
-        let received = receive(socket, buffers, &mut headers)?;
-        let now = clock::mono();
-        for (buffer, (length, from)) in buffers.iter().zip(received.into_iter().flatten()) {
-            let datagram = buffer.get(..length).unwrap_or(buffer);
-            if table.divert_join(datagram, from.as_ref()) {
-                continue;
-            }
-            table.datagram(datagram, now);
-            outbox.put(from, table.take_answer());
-        }
-        outbox.send(socket.as_raw_fd(), &table.counters.answered);
-    }
-    Ok(())
-}
-
-/// An empty queue is no error.
-fn or_empty(drained: io::Result<()>) -> io::Result<()> {
-    match drained {
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
-        drained => drained,
-    }
-}
-
-/// Length of a datagram, and where it came from.
-type Received = (usize, Option<SockaddrStorage>);
-
-/// One `recvmmsg(2)`: what is now in the first buffers.
-fn receive(
-    socket: &UdpSocket,
-    buffers: &mut [[u8; BUFFER_BYTES]],
-    headers: &mut MultiHeaders<SockaddrStorage>,
-) -> io::Result<[Option<Received>; BATCH]> {
-    let mut slices: Vec<[IoSliceMut<'_>; 1]> =
-        buffers.iter_mut().map(|buffer| [IoSliceMut::new(buffer)]).collect();
-    let mut received = [None; BATCH];
-    match recvmmsg(socket.as_raw_fd(), headers, &mut slices, MsgFlags::MSG_DONTWAIT, None) {
-        Ok(messages) => {
-            for (place, message) in received.iter_mut().zip(messages) {
-                *place = Some((message.bytes, message.address));
-            }
-            Ok(received)
-        }
-        // A signal came first; the next call reads on.
-        Err(Errno::EINTR) => Ok(received),
-        Err(errno) => Err(errno.into()),
     }
 }
 

@@ -6,7 +6,6 @@ use ha_agent::key::Key;
 use ha_agent::wire::NodeTag;
 use nix::sys::socket::SockaddrStorage;
 use std::net::{SocketAddr, UdpSocket};
-use std::os::fd::AsFd;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::mpsc;
 
@@ -32,8 +31,7 @@ pub(crate) struct Joins {
 impl Ingest {
     /// Accepts codes that were made with this key.
     pub(crate) fn joins(&mut self, cluster: Key) -> Result<Joins, IngestError> {
-        let socket = self.socket.as_fd().try_clone_to_owned();
-        let socket = socket.map_err(|source| IngestError::Open { at: self.local, source })?.into();
+        let socket = self.socket.sender().map_err(|source| IngestError::Open { at: self.local, source })?;
         let (queue, requests) = mpsc::channel(QUEUED_MAX);
         self.table.joins = Some((cluster, queue));
         Ok(Joins { requests, socket })

@@ -332,7 +332,7 @@ async fn an_answer_goes_where_the_heartbeat_came_from() {
     for (sender, sequence) in [(&rig.sender, 100), (&other, 101)] {
         sender.set_nonblocking(true).unwrap();
         let to = rig.sender.peer_addr().unwrap();
-        let sender = UdpSocket::from_std(sender.try_clone().unwrap()).unwrap();
+        let sender = tokio::net::UdpSocket::from_std(sender.try_clone().unwrap()).unwrap();
         sender.send_to(&encode(&asking(sequence), &key(1)), to).await.unwrap();
         let mut buffer = [0; 100];
         let (length, from) = soon(sender.recv_from(&mut buffer)).await.unwrap();
@@ -342,4 +342,29 @@ async fn an_answer_goes_where_the_heartbeat_came_from() {
     }
     assert_eq!(rig.counters.answered.totals(), [("sent", 2), ("dropped", 0)]);
     assert_eq!(rig.counted(), [2, 0, 0, 0, 0, 0, 0, 0]);
+}
+
+#[tokio::test]
+async fn heartbeats_and_silence_are_noticed_while_the_cluster_grows_large_and_shrinks_again() {
+    let mut rig = Rig::start(8);
+    let many = || (0..200).map(|number| format!("n{number}"));
+    for name in many() {
+        rig.enroll(&name, 1, PATIENT).await;
+    }
+    // Only a tick finds silence, and a tick also chooses how the socket is read.
+    let brief = Limits { suspect_after: Millis(20), ..PATIENT };
+    for (name, forgotten) in [("large", 0), ("small", 200)] {
+        for name in many().take(forgotten) {
+            rig.commands.send(Command::Forget { node: node(&name) }).await.unwrap();
+        }
+        rig.enroll(name, 2, brief).await;
+        assert!(matches!(rig.changes_until(name).await[..], [(_, Change::NeverHeard { .. })]));
+        rig.send(&beat(name, 7, 1), 2);
+        let mut changes = rig.changes_until(name).await;
+        if changes.len() == 1 {
+            changes.extend(rig.changes_until(name).await);
+        }
+        assert_eq!(changes[0], heard(name, 7));
+        assert!(matches!(changes[1..], [(_, Change::Silent { .. })]), "{changes:?}");
+    }
 }

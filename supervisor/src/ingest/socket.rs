@@ -1,0 +1,167 @@
+//! The heartbeat socket: reads datagrams in batches, and decides how often.
+//!
+//! Waking up costs as much as twenty heartbeats, and a socket that is registered with epoll wakes the runtime for each datagram,
+//! whether or not a task waits. So in a large cluster it is not registered, and is read by the clock alone.
+
+use super::Table;
+use super::answer::Outbox;
+use crate::clock;
+use ha_agent::inventory::INVENTORY_BYTES_MAX;
+use nix::errno::Errno;
+use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrStorage, getsockopt, recvmmsg, setsockopt, sockopt};
+use policies::watch::STEP_MS;
+use std::io::{self, IoSliceMut};
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd;
+use std::time::Duration;
+use tokio::io::Interest;
+use tokio::time::Instant;
+
+/// Datagrams read by one system call. Measured: 0.75 µs each, one by one 0.95 µs; 256 at once gain nothing more.
+const BATCH: usize = 64;
+/// A byte more than the longest datagram of ours, so that a longer one is seen to be longer.
+const BUFFER_BYTES: usize = INVENTORY_BYTES_MAX + 1;
+/// Wished-for receive buffer: about 90,000 heartbeats, which bridges a stall of a second at 20,000 nodes. Smaller: a
+/// stall of this process drops heartbeats; larger: only memory that the kernel takes when it needs it.
+const RECEIVE_BUFFER_BYTES: usize = 64 << 20;
+/// What the kernel charges to the receive buffer for one heartbeat.
+const DATAGRAM_COST: usize = 768;
+/// Batches read at once before other work gets a turn: twice the receive buffer, so that all that had arrived when a
+/// tick began is read before silence is looked for, and a flood cannot stop the ticks.
+const BATCHES_AT_ONCE_MAX: usize = 2 * RECEIVE_BUFFER_BYTES / DATAGRAM_COST / BATCH;
+/// Up to so many nodes, each datagram is read as it arrives. Higher: more CPU time. Lower: heartbeats wait in smaller clusters too.
+const PROMPT_NODES_MAX: usize = 100;
+/// Above that they gather for so long. Lower: more CPU time. Higher: silence is noticed later, by up to twice this.
+const GATHER_MS: u64 = 2 * STEP_MS;
+/// Between two reads the receive buffer may fill to one part in so many. The rest is for bursts and stalls.
+const BUFFER_PARTS: usize = 4;
+
+type Buffer = [u8; BUFFER_BYTES];
+/// Length of a datagram, and where it came from.
+type Received = (usize, Option<SockaddrStorage>);
+
+pub(super) struct Socket {
+    socket: UdpSocket,
+    /// A second handle, for epoll; `None` while it is read by the clock alone.
+    registered: Option<tokio::net::UdpSocket>,
+    /// Heartbeats that fit into the receive buffer.
+    capacity: usize,
+    buffers: Vec<Buffer>,
+    read_at: Instant,
+}
+
+impl Socket {
+    pub(super) fn bind(at: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
+        let socket = UdpSocket::bind(at)?;
+        socket.set_nonblocking(true)?;
+        // Beyond net.core.rmem_max only with CAP_NET_ADMIN; without it the kernel gives what it allows (socket(7)).
+        if setsockopt(&socket, sockopt::RcvBufForce, &RECEIVE_BUFFER_BYTES).is_err() {
+            setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES)?;
+        }
+        let (bytes, local) = (getsockopt(&socket, sockopt::RcvBuf)?, socket.local_addr()?);
+        tracing::info!(%local, receive_buffer_bytes = bytes, "listening for heartbeats");
+        let (capacity, buffers) = (bytes / DATAGRAM_COST, vec![[0; BUFFER_BYTES]; BATCH]);
+        Ok((Socket { socket, registered: None, capacity, buffers, read_at: Instant::now() }, local))
+    }
+
+    /// Another handle, for replies. It does not block.
+    pub(super) fn sender(&self) -> io::Result<UdpSocket> {
+        self.socket.try_clone()
+    }
+
+    /// Reads what has arrived, and returns the pause before the next call: until a step of the wheel begins, if the buffer lasts.
+    pub(super) fn read_on_time(&mut self, table: &mut Table) -> io::Result<Duration> {
+        let is_large = table.slots.len() > PROMPT_NODES_MAX;
+        if is_large {
+            self.registered = None;
+        } else if self.registered.is_none() {
+            // Out of descriptors, the clock alone reads it until the next try.
+            let registered = self.socket.try_clone().and_then(tokio::net::UdpSocket::from_std);
+            self.registered = registered.inspect_err(|error| tracing::debug!(%error, "cannot register")).ok();
+        }
+        let (read, _) = drain(&self.socket, &mut self.buffers, table)?;
+        let gathered_for = std::mem::replace(&mut self.read_at, Instant::now()).elapsed();
+        let every = if is_large { GATHER_MS } else { STEP_MS };
+        Ok(pause(read, gathered_for, self.capacity)
+            .min(Duration::from_millis(every - clock::mono().0 % every)))
+    }
+
+    /// Waits for datagrams and reads them; in a large cluster it waits for ever. Cancel safe.
+    pub(super) async fn read_when_ready(&mut self, table: &mut Table) -> io::Result<()> {
+        let Some(registered) = &self.registered else { return std::future::pending().await };
+        registered.readable().await?;
+        // Only `WouldBlock` makes tokio wait for the next datagram.
+        let read = || match drain(&self.socket, &mut self.buffers, table)? {
+            (_, Queue::Empty) => Err(io::ErrorKind::WouldBlock.into()),
+            (_, Queue::NotEmpty) => Ok(()),
+        };
+        match registered.try_io(Interest::READABLE, read) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
+            read => read,
+        }
+    }
+}
+
+/// The time in which datagrams that keep coming at this rate fill their part of the receive buffer.
+fn pause(read: usize, gathered_for: Duration, capacity: usize) -> Duration {
+    let count = |datagrams| u32::try_from(datagrams).unwrap_or(u32::MAX);
+    gathered_for
+        .saturating_mul(count(capacity / BUFFER_PARTS))
+        .checked_div(count(read))
+        .unwrap_or(Duration::MAX)
+}
+
+enum Queue {
+    Empty,
+    NotEmpty,
+}
+
+/// Reads until nothing is left, or until the limit. Returns how many datagrams that were.
+fn drain(socket: &UdpSocket, buffers: &mut [Buffer], table: &mut Table) -> io::Result<(usize, Queue)> {
+    let mut headers = MultiHeaders::preallocate(buffers.len(), None);
+    let (mut outbox, mut read) = (Outbox::default(), 0);
+    for _ in 0..BATCHES_AT_ONCE_MAX {
+        let received = match receive(socket, buffers, &mut headers) {
+            Ok(received) => received,
+            Err(Errno::EAGAIN) => return Ok((read, Queue::Empty)),
+            Err(Errno::EINTR) => continue,
+            Err(errno) => return Err(errno.into()),
+        };
+        let now = clock::mono();
+        read += received.len();
+        for (buffer, (length, from)) in buffers.iter().zip(received) {
+            let datagram = buffer.get(..length).unwrap_or(buffer);
+            if !table.divert_join(datagram, from.as_ref()) {
+                table.datagram(datagram, now);
+                outbox.put(from, table.take_answer());
+            }
+        }
+        outbox.send(socket.as_raw_fd(), &table.counters.answered);
+    }
+    Ok((read, Queue::NotEmpty))
+}
+
+/// One `recvmmsg(2)`: what is now in the first buffers.
+fn receive(
+    socket: &UdpSocket,
+    buffers: &mut [Buffer],
+    headers: &mut MultiHeaders<SockaddrStorage>,
+) -> nix::Result<Vec<Received>> {
+    let mut slices: Vec<_> = buffers.iter_mut().map(|buffer| [IoSliceMut::new(buffer)]).collect();
+    let messages = recvmmsg(socket.as_raw_fd(), headers, &mut slices, MsgFlags::MSG_DONTWAIT, None)?;
+    Ok(messages.map(|message| (message.bytes, message.address)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_small_receive_buffer_is_read_more_often() {
+        // 20,000 nodes, and the 425,984 bytes that Linux gives by default.
+        let (read, gathered_for) = (400, Duration::from_millis(5));
+        assert_eq!(pause(read, gathered_for, 554), Duration::from_micros(1725));
+        assert!(pause(read, gathered_for, RECEIVE_BUFFER_BYTES / DATAGRAM_COST) > Duration::from_millis(250));
+        assert_eq!(pause(0, gathered_for, 554), Duration::MAX);
+    }
+}
