@@ -276,7 +276,8 @@ impl PowerDriver for Bmc {
     async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
         match self {
             Bmc::Ipmi(bmc) => bmc.look(deadline).await,
-            Bmc::Redfish(system) => system.look(deadline).await,
+            // Boxed here and below: a future is as large as its largest branch, and thousands of polls may be waiting.
+            Bmc::Redfish(system) => Box::pin(system.look(deadline)).await,
         }
     }
 
@@ -373,8 +374,8 @@ impl PowerDriver for Driver {
     async fn look(&self, deadline: Instant) -> Result<Look, DriverError> {
         match self {
             Driver::Bmc(bmc) => bmc.look(deadline).await,
-            Driver::Ironic(ironic) => ironic.look(deadline).await,
-            Driver::Agent(outlets) => outlets.look(deadline).await,
+            Driver::Ironic(ironic) => Box::pin(ironic.look(deadline)).await,
+            Driver::Agent(outlets) => Box::pin(outlets.look(deadline)).await,
         }
     }
 

@@ -523,7 +523,8 @@ impl Shared {
         let until = deadline.min(Instant::now() + open::STEP_WAIT_MAX * attempt.saturating_add(1));
         let to = timeout_at(until, self.resolve(attempt)).await.map_err(|_| Failed::Silent)??;
         let line = self.port.line(to).map_err(|source| self.no_way("open a socket for", source))?;
-        let live = self.log_in(line, attempt, deadline).await?;
+        // Boxed, so that a request on a warm session does not carry the memory of a log-in.
+        let live = Box::pin(self.log_in(line, attempt, deadline)).await?;
         // It has just answered; if it is silent now, then it is more likely slow than forgetful.
         let until = deadline.min(Instant::now() + patience(&live).max(open::STEP_WAIT_MAX));
         Ok((slot.insert(live), until))
