@@ -5,7 +5,7 @@
 
 use policies::schedule::Schedule;
 use policies::watch::{Change, Limits, Slot, Watch};
-use policies::{BootId, Epoch, Heartbeat, Millis, Mono, NodeId};
+use policies::{BootId, Epoch, Heartbeat, Millis, Mono, NodeId, Probe};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -20,6 +20,7 @@ pub(crate) struct Poll {
 
 struct Polled {
     slot: Slot,
+    probe: Probe,
     /// Between two questions.
     pause: Millis,
 }
@@ -36,15 +37,15 @@ impl Poll {
     }
 
     /// Watches a node, or changes its limits.
-    pub(crate) fn enroll(&mut self, node: NodeId, limits: Limits, pause: Millis, now: Mono) {
+    pub(crate) fn enroll(&mut self, node: NodeId, probe: Probe, limits: Limits, pause: Millis, now: Mono) {
         let next = &mut self.next;
         let polled = self.nodes.entry(node).or_insert_with_key(|node| {
             self.names.insert(*next, node.clone());
             self.due.set(node, Some(now));
             *next += 1;
-            Polled { slot: Slot(*next - 1), pause }
+            Polled { slot: Slot(*next - 1), probe: Probe::default(), pause }
         });
-        polled.pause = pause;
+        (polled.probe, polled.pause) = (probe, pause);
         self.watch.enroll(polled.slot, limits, now);
     }
 
@@ -56,13 +57,13 @@ impl Poll {
         }
     }
 
-    /// The nodes to ask now, each with the time in which an answer counts.
-    pub(crate) fn due(&mut self, now: Mono) -> Vec<(NodeId, Duration)> {
+    /// The nodes to ask now, each with its probe and the time in which an answer counts.
+    pub(crate) fn due(&mut self, now: Mono) -> Vec<(NodeId, Probe, Duration)> {
         let mut due = vec![];
         for node in self.due.take_due(now) {
-            let Some(Polled { pause, .. }) = self.nodes.get(&node) else { continue };
+            let Some(Polled { probe, pause, .. }) = self.nodes.get(&node) else { continue };
             self.due.set(&node, Some(now + *pause));
-            due.push((node, Duration::from_millis(pause.0)));
+            due.push((node, probe.clone(), Duration::from_millis(pause.0)));
         }
         due
     }
@@ -94,7 +95,7 @@ mod tests {
         let limits = Limits { suspect_after: Millis(600), write_stale_after: Millis(600), paths_min: 1 };
         let node: NodeId = "n1".parse().unwrap();
         let mut poll = Poll::new(Mono(0));
-        poll.enroll(node.clone(), limits, Millis(200), Mono(0));
+        poll.enroll(node.clone(), Probe::default(), limits, Millis(200), Mono(0));
         assert_eq!(poll.due(Mono(0)).len(), 1);
         assert_eq!(poll.due(Mono(100)).len(), 0);
         assert!(matches!(poll.answered(&node, Mono(100)), Some(Change::Heard { .. })));
@@ -104,8 +105,9 @@ mod tests {
             silences.extend(poll.tick(Mono(now)));
         }
         assert!(matches!(silences.as_slice(), [(_, Change::Silent { since: Mono(100) })]), "{silences:?}");
-        poll.enroll(node.clone(), limits, Millis(300), Mono(2000));
-        assert_eq!(poll.due(Mono(2000)), vec![(node.clone(), Duration::from_millis(300))]);
+        let probe = Probe { icmp: Some("n1".to_owned()), ..Probe::default() };
+        poll.enroll(node.clone(), probe.clone(), limits, Millis(300), Mono(2000));
+        assert_eq!(poll.due(Mono(2000)), vec![(node.clone(), probe, Duration::from_millis(300))]);
         assert_eq!(poll.due(Mono(2299)), vec![]);
         poll.forget(&node);
         assert_eq!(poll.due(Mono(5000)), vec![]);

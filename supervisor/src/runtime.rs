@@ -21,8 +21,8 @@ use fencing::{Console, Look};
 use ha_agent::key::Key;
 use policies::watch::{Change, Limits};
 use policies::{
-    Ask, BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, Mono, NodeId, Output, Probe,
-    Proposal, ProviderId, Refusal, Report, View,
+    Ask, BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, Mono, NodeId, Output, Proposal,
+    ProviderId, Refusal, Report, View,
 };
 use provisioning::inventory::Census;
 use raft_store::{Store, StoreEvent, Tape};
@@ -114,8 +114,6 @@ struct Loop<O: Outside> {
     /// Probes of silent nodes, each with the time when it was wanted.
     asks: probe::queue::Queue<(Ask, Mono)>,
     poll: Poll,
-    /// Of the nodes in `poll`.
-    probes: BTreeMap<NodeId, Probe>,
     executor: Executor<O>,
     outside: Arc<O>,
     seal: Seal,
@@ -161,7 +159,6 @@ impl<O: Outside> Runtime<O> {
             ears,
             asks: probe::queue::Queue::new(),
             poll,
-            probes: BTreeMap::new(),
             executor,
             outside,
             seal,
@@ -281,8 +278,7 @@ impl<O: Outside> Loop<O> {
     /// Asks the nodes without agents, and notices those that stay silent.
     fn poll(&mut self) {
         let now = clock::mono();
-        for (node, limit) in self.poll.due(now) {
-            let Some(asked) = self.probes.get(&node).cloned() else { continue };
+        for (node, asked, limit) in self.poll.due(now) {
             let outside = Arc::clone(&self.outside);
             self.work(async move {
                 let answer = outside.ask(&asked, About::Work, 1, limit).await;

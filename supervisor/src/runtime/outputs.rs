@@ -45,7 +45,6 @@ impl<O: Outside> Loop<O> {
             Output::Watch { node, limits, by } => self.watch(node, limits, by),
             Output::Unwatch { node } => {
                 self.poll.forget(&node);
-                self.probes.remove(&node);
                 self.unasked.remove(&node);
                 self.asks.cancel(&node);
                 self.recorder.unwatched(clock::now(), &node);
@@ -128,11 +127,9 @@ impl<O: Outside> Loop<O> {
             WatchedBy::Heartbeats(sealed) => sealed,
             WatchedBy::Probes { probe, pause } => {
                 self.tell_ears(ingest::Command::Forget { node: node.clone() });
-                self.probes.insert(node.clone(), *probe);
-                return self.poll.enroll(node, limits, pause, clock::mono());
+                return self.poll.enroll(node, *probe, limits, pause, clock::mono());
             }
         };
-        self.probes.remove(&node);
         self.poll.forget(&node);
         match self.seal.open(Secret::AgentKey(&node), &sealed) {
             Err(error) => tracing::error!(%node, %error, "unusable agent_key; set it again"),
