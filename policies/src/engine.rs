@@ -13,7 +13,7 @@ use crate::fence_readiness::{FenceChecks, FenceReadiness};
 use crate::judge::{Judgement, without_probe_after};
 use crate::ledger::Operation;
 use crate::means::{FenceLevel, Means};
-use crate::memory::Memory;
+use crate::memory::{Memory, PowerReading};
 use crate::pace::pause_after;
 use crate::plan::{Phase, Verdict};
 use crate::planner::{Desk, Wishes, plan};
@@ -408,12 +408,12 @@ impl Engine {
         self.memory.reports.values().map(|(report, at)| (report, *at))
     }
 
-    pub(crate) fn power_reading(&self, node: &NodeId) -> Option<(Option<Power>, Mono)> {
-        self.memory.powers.get(node).map(|last| (last.power, last.asked))
+    pub(crate) fn power_readings(&self) -> impl Iterator<Item = (&NodeId, &PowerReading)> {
+        self.memory.powers.iter()
     }
 
-    pub(crate) fn fence_readiness(&self, node: &NodeId, now: Mono) -> Option<FenceReadiness> {
-        self.memory.fences.readiness(node, now)
+    pub(crate) fn fence_readiness(&self, now: Mono) -> impl Iterator<Item = (&NodeId, FenceReadiness)> {
+        self.memory.fences.readiness(now)
     }
 
     pub(crate) fn checks(&self, now: Mono) -> Vec<Checked> {
@@ -510,7 +510,7 @@ mod tests {
             let input = Input::PowerRead { node: n1.clone(), power: Some(power), took: Millis(took) };
             engine.handle(Now { mono: Mono(at), ..Now::default() }, input);
             engine.memory.judged_at = Mono(at);
-            (engine.power_reading(&n1).unwrap().0.unwrap(), engine.memory.power(&n1))
+            (engine.memory.powers[&n1].power.unwrap(), engine.memory.power(&n1))
         };
         assert_eq!(read(10_000, 2001, Power::Off), (Power::Off, None));
         assert_eq!(read(20_000, 5000, Power::On), (Power::On, Some(Power::On)));
@@ -526,15 +526,15 @@ mod tests {
         let read =
             |power| Input::PowerRead { node: "n1".parse().unwrap(), power: Some(power), took: Millis(0) };
         engine.handle(Now::default(), read(Power::On));
-        assert!(engine.power_reading(&n1).is_some());
+        assert!(engine.memory.powers.contains_key(&n1));
         let command = Command::Delete { what: Object::Node(n1.clone()), reason: "scrapped".to_owned() };
         let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
         let outputs = engine.handle(Now::default(), Input::Applied { index: LogIndex(2), proposal });
         assert!(outputs.contains(&Output::Unwatch { node: n1.clone() }), "{outputs:?}");
         // An answer that comes too late is about nobody.
         engine.handle(Now::default(), read(Power::Off));
-        assert_eq!(engine.power_reading(&n1), None);
+        assert!(engine.memory.powers.is_empty());
         assert_eq!(described(&mut engine, 3, Some("sealed:a")), vec![n1.clone()]);
-        assert_eq!(engine.power_reading(&n1), None);
+        assert!(engine.memory.powers.is_empty());
     }
 }

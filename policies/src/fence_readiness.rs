@@ -246,9 +246,12 @@ impl FenceChecks {
         self.nodes.get(node).map_or(&[], |entry| &entry.levels)
     }
 
-    pub(crate) fn readiness(&self, node: &NodeId, now: Mono) -> Option<FenceReadiness> {
-        let Entry { levels, answer: (_, at), turn, .. } = self.nodes.get(node)?;
-        Some(FenceReadiness { levels: Arc::clone(levels), age: now.since(*at), pending: *turn != Turn::Done })
+    /// In the order of names.
+    pub(crate) fn readiness(&self, now: Mono) -> impl Iterator<Item = (&NodeId, FenceReadiness)> {
+        self.nodes.iter().map(move |(node, Entry { levels, answer: (_, at), turn, .. })| {
+            let (levels, pending) = (Arc::clone(levels), *turn != Turn::Done);
+            (node, FenceReadiness { levels, age: now.since(*at), pending })
+        })
     }
 
     /// The instances that would not fail over. A running failover gives its own reasons.
@@ -333,7 +336,7 @@ mod tests {
         checks.describe(&state, Mono(1));
         checks.answered(&due[0], vec![wrong_password()], Mono(2));
         assert_eq!(checks.due(&state, Mono(1000)).len(), 1);
-        let readiness = checks.readiness(&due[0], Mono(1000)).unwrap();
+        let (_, readiness) = checks.readiness(Mono(1000)).next().unwrap();
         assert!(readiness.pending && readiness.summary().is_none());
     }
 
@@ -395,7 +398,7 @@ mod tests {
             );
         }
         checks.due(&state, Mono(1000));
-        let summary = |at: usize| checks.readiness(&due[at], Mono(1000)).unwrap().summary();
+        let summary = |at: usize| checks.readiness(Mono(1000)).nth(at).unwrap().1.summary();
         assert!(
             summary(0).unwrap().starts_with("fencing at risk: same GUID as another node (the BMC of n1 ")
         );

@@ -76,15 +76,14 @@ impl ClusterState {
         let named = |it: &NodeRecord| Some((it.node.name.clone(), it.node.known_to(provider)?.to_owned()));
         let pool = self.policies.get(&record.policy).map(|it| &it.policy.spares.labels);
         let in_pool = |it: &&NodeRecord| pool.into_iter().flatten().all(|label| has(it, label));
-        let spares = self.nodes.values().filter(|it| could_take(it, &record.instance)).filter(in_pool);
+        let spares = self.nodes.spares().filter(|it| could_take(it, &record.instance)).filter(in_pool);
         Initiators { active: named(active), spares: spares.filter_map(named).collect() }
     }
 }
 
 /// By its description alone: its health may change before a failover.
 fn could_take(spare: &NodeRecord, instance: &Instance) -> bool {
-    matches!(spare.state, NodeState::Spare)
-        && !spare.cordoned
+    !spare.cordoned
         && instance.needs.iter().all(|label| has(spare, label))
         && instance.requires.missing(&spare.capabilities()).is_none()
 }

@@ -7,7 +7,7 @@ use crate::plan::{Start, Verdict};
 use crate::policy::Spares;
 use crate::readiness::{Trouble, ports_out, taken};
 use crate::risk::{Risk, safest};
-use crate::state::{ClusterState, NodeRecord, NodeState};
+use crate::state::{ClusterState, NodeRecord};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use vocabulary::plural::counted;
@@ -70,7 +70,6 @@ pub(crate) fn candidates<'a>(
     trouble: Trouble,
     now: Wall,
 ) -> Vec<Candidate<'a>> {
-    let spares = state.nodes.values().filter(|record| record.state == NodeState::Spare);
     let candidate = |record| Candidate {
         record,
         presence: presence(&record.node.name),
@@ -82,7 +81,7 @@ pub(crate) fn candidates<'a>(
         providers: &state.providers,
         now,
     };
-    let mut candidates: Vec<Candidate> = spares.map(candidate).collect();
+    let mut candidates: Vec<Candidate> = state.nodes.spares().map(candidate).collect();
     candidates.sort_by_key(|spare| !spare.presence.waits_hot);
     candidates
 }

@@ -14,6 +14,10 @@ pub trait Record: Clone {
     /// True if the planner or the brakes may have to look at it.
     fn is_restless(&self) -> bool;
 
+    fn is_spare(&self) -> bool {
+        false
+    }
+
     /// Those of its operations.
     fn tokens(&self) -> impl Iterator<Item = LogIndex>;
 
@@ -32,6 +36,7 @@ struct Inner<K, V> {
     all: BTreeMap<K, Arc<V>>,
     touched: BTreeSet<K>,
     restless: BTreeSet<K>,
+    spares: BTreeSet<K>,
     by_home: BTreeMap<NodeId, K>,
     by_token: BTreeMap<LogIndex, K>,
 }
@@ -78,6 +83,12 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
         keys.filter_map(|key| self.get(key)).filter(|record| record.is_restless())
     }
 
+    /// In the order of their keys.
+    pub fn spares(&self) -> impl Iterator<Item = &V> {
+        let keys = self.0.spares.union(&self.0.touched);
+        keys.filter_map(|key| self.get(key)).filter(|record| record.is_spare())
+    }
+
     pub fn on(&self, node: &NodeId) -> Option<&V> {
         let keys = self.0.by_home.get(node).into_iter().chain(&self.0.touched);
         keys.filter_map(|key| self.get(key)).find(|record| record.home() == Some(node))
@@ -106,6 +117,7 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
         let inner = Arc::make_mut(&mut self.0);
         inner.touched.extend(inner.all.keys().cloned());
         inner.restless.clear();
+        inner.spares.clear();
         inner.by_home.clear();
         inner.by_token.clear();
         inner.all.values_mut().map(Arc::make_mut)
@@ -115,6 +127,7 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
         let inner = Arc::make_mut(&mut self.0);
         if inner.touched.insert(key.clone()) {
             inner.restless.remove(key);
+            inner.spares.remove(key);
             if let Some(home) = inner.all.get(key).and_then(|record| record.home()) {
                 inner.by_home.remove(home);
             }
@@ -133,6 +146,7 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
         let inner = Arc::make_mut(&mut self.0);
         for (key, record) in inner.touched.iter().filter_map(|key| inner.all.get_key_value(key)) {
             inner.restless.extend(record.is_restless().then(|| key.clone()));
+            inner.spares.extend(record.is_spare().then(|| key.clone()));
             inner.by_token.extend(record.tokens().map(|token| (token, key.clone())));
             inner.by_home.extend(record.home().map(|home| (home.clone(), key.clone())));
         }
@@ -142,8 +156,8 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
 
 impl<K, V> Default for Records<K, V> {
     fn default() -> Self {
-        let (all, touched, restless, by_home, by_token) = Default::default();
-        Records(Arc::new(Inner { all, touched, restless, by_home, by_token }))
+        let (all, touched, restless, spares, by_home, by_token) = Default::default();
+        Records(Arc::new(Inner { all, touched, restless, spares, by_home, by_token }))
     }
 }
 
@@ -217,6 +231,9 @@ mod tests {
         fn is_restless(&self) -> bool {
             self.1
         }
+        fn is_spare(&self) -> bool {
+            !self.1
+        }
         fn home(&self) -> Option<&NodeId> {
             Some(&self.0)
         }
@@ -249,6 +266,7 @@ mod tests {
                 }
                 prop_assert!(records.iter().eq(&plain) && copy.0.iter().eq(&copy.1));
                 prop_assert!(records.restless().eq(plain.values().filter(|it| it.1)));
+                prop_assert!(records.spares().eq(plain.values().filter(|it| !it.1)));
                 prop_assert!((0..6).map(node).all(|home| records.on(&home) == plain.values().find(|it| it.0 == home)));
                 prop_assert!((0..6u8).all(|home| records.owner_of(LogIndex(home.into())) == records.on(&node(home))));
             }

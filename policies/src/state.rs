@@ -233,6 +233,10 @@ impl LastTakeover {
 }
 
 impl Record for NodeRecord {
+    fn is_spare(&self) -> bool {
+        self.state == NodeState::Spare
+    }
+
     fn tokens(&self) -> impl Iterator<Item = LogIndex> {
         self.ordered().map(|intent| intent.token)
     }

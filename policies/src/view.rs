@@ -6,6 +6,7 @@ use crate::readiness::Checked;
 use crate::state::ClusterState;
 use crate::waiting::{Subject, Waiting};
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use vocabulary::words::*;
 use vocabulary::{Finding, Power, ProbeFault, SelfDoubt, Sight};
@@ -105,10 +106,11 @@ impl Engine {
             differences: self.differences(),
             ..View::default()
         };
-        let read = |node: &NodeId| {
-            let power = self.power_reading(node).map(|(power, at)| (power, now.mono.since(at)));
-            let fence = self.fence_readiness(node, now.mono);
-            (node.clone(), NodeView { power, fence, ..NodeView::default() })
+        let (mut powers, mut fences) = (walk(self.power_readings()), walk(self.fence_readiness(now.mono)));
+        let read = |node| {
+            let power = powers(node).map(|last| (last.power, now.mono.since(last.asked)));
+            let fence = fences(node);
+            (NodeId::clone(node), NodeView { power, fence, ..NodeView::default() })
         };
         view.nodes = self.state().nodes.keys().map(read).collect();
         for (report, at) in self.reports() {
@@ -124,12 +126,9 @@ impl Engine {
                     node.probe_faults.extend(fault.map(|fault| (report.member, fault)));
                 }
             }
-            // Both are in the order of names, so walking them together spares a search for each node.
-            let mut sights = report.sights.iter().peekable();
+            let mut sights = walk(report.sights.iter());
             for (name, node) in &mut view.nodes {
-                while let Some((seen, sight)) = sights.next_if(|(seen, _)| *seen <= name) {
-                    node.sights.extend((seen == name).then(|| (report.member, sight.clone())));
-                }
+                node.sights.extend(sights(name).map(|sight| (report.member, sight.clone())));
             }
         }
         for (subject, reasons) in self.waiting() {
@@ -148,5 +147,17 @@ impl Engine {
             }
         }
         view
+    }
+}
+
+/// Looks nodes up in `entries` without searching. Both the entries and the lookups must be in the order of names.
+fn walk<'a, T>(entries: impl Iterator<Item = (&'a NodeId, T)>) -> impl FnMut(&NodeId) -> Option<T> {
+    let mut entries = entries.peekable();
+    move |node| loop {
+        match entries.peek()?.0.cmp(node) {
+            Ordering::Less => drop(entries.next()),
+            Ordering::Equal => return entries.next().map(|(_, entry)| entry),
+            Ordering::Greater => return None,
+        }
     }
 }

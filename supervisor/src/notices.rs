@@ -24,6 +24,9 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Coverage costs a placement of every instance.
 const COVERAGE_EVERY: Duration = Duration::from_secs(60);
+/// The cluster's problems are a pass over all nodes, so the pause between two looks grows by this with each node (20 s at 10,000).
+/// None is reported before it has lasted a minute.
+const PAUSE_PER_NODE: Duration = Duration::from_millis(2);
 /// Notices that wait for the webhook. Further ones are only logged.
 const QUEUE_MAX: usize = 1024;
 
@@ -64,7 +67,7 @@ async fn watch(
     let mut phases = store.read(Phases::after);
     let (mut own, mut cluster) = (Problems::default(), Problems::default());
     let (mut uncovered, mut covered_at) = (vec![], Instant::now());
-    let mut viewed = None;
+    let mut next_look = Instant::now();
     let mut tick = interval(LOOK_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -83,8 +86,9 @@ async fn watch(
             if covered_at.elapsed() >= COVERAGE_EVERY {
                 (uncovered, covered_at) = (find_uncovered(member).await?, Instant::now());
             }
-            // A pass over all nodes, so it keeps the view's pace.
-            if viewed.replace(view.at) != Some(view.at) {
+            if Instant::now() >= next_look {
+                next_look =
+                    Instant::now() + PAUSE_PER_NODE * u32::try_from(view.nodes.len()).unwrap_or(u32::MAX);
                 let found = problems::of_cluster(&store.read(Clone::clone), &view, &members, &uncovered);
                 changes.extend(cluster.changes(found, now));
             }
