@@ -12,6 +12,10 @@ use super::table::{say, seconds, spread, table};
 use super::{DemoError, Home, failover, verdict};
 use std::time::Duration;
 
+/// The fault comes at a random moment within this time, two heartbeat intervals. Right after the set-up it would always hit the same
+/// point between two heartbeats, which shifts every figure by up to 50 ms.
+const PHASES: Duration = Duration::from_millis(200);
+
 /// A measured length of one run: its column, its row, and how to read it.
 type Measure = (&'static str, &'static str, fn(&Moments) -> Option<Duration>);
 
@@ -92,6 +96,7 @@ async fn one(home: &Home, kind: Kind, policy: &str, run: usize) -> Result<Findin
     let room = home.room(&format!("{}-{policy}-{run}", kind.word()))?;
     let ground = Ground { policy: policy.to_owned(), ..Ground::loopback()? };
     let mut stage = Stage::build_on(home, room.clone(), ground, |_| Ok(())).await?;
+    tokio::time::sleep(PHASES.mul_f64(rand::random())).await;
     let findings = failover::run(&mut stage, kind, false).await;
     stage.end().await?;
     let findings = findings?;
