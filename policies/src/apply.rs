@@ -23,7 +23,10 @@ pub(crate) struct Story {
 }
 
 impl Story {
-    pub(crate) fn tell(&mut self, about: &[String], text: String) {
+    pub(crate) fn tell(&mut self, about: &[String], mut text: String) {
+        if text.contains(crate::text::steers) {
+            text = crate::text::printable(&text);
+        }
         self.events.push(Event { index: self.index, at: self.at, about: about.to_vec(), text });
     }
 
@@ -160,6 +163,14 @@ impl ClusterState {
                 story.tell(&[format!("member/{member}")], format!("{member} became leader ({epoch})"));
             }
             Command::Cancel { plan, reason } => self.cancel(story, by, *plan, reason)?,
+            Command::Withdraw { request, reason } => {
+                self.withdraw(story, request, &Order::new(by, reason, story.at))?;
+            }
+            Command::Distrust { reason } => self.distrust(story, by, reason)?,
+            Command::Adopt { instance, node, epoch, reason } => {
+                self.adopt(story, (instance, node, *epoch), &Order::new(by, reason, story.at))?;
+            }
+            Command::Retire { member } => drop(self.retired.insert(*member)),
             Command::Cordon { .. }
             | Command::Maintain { .. }
             | Command::Evacuate { .. }
@@ -403,6 +414,7 @@ impl ClusterState {
             (Some(_), None) => return Err(not_there("spare in the decision for", &decision.from)),
             (None, Some(_)) => return Err(not_there("instance in the decision for", &decision.from)),
         };
+        self.check_still_ordered(decision)?;
         let id = PlanId(story.index.0);
         let record = self.node_mut(&decision.from)?;
         record.withheld = None;

@@ -179,6 +179,20 @@ pub enum Command {
     Backup { instance: InstanceId, reason: String },
     /// Switch a free spare on, wait until it answers, and switch it off.
     Drill { node: NodeId, reason: String },
+    /// Take an order back that has not begun.
+    Withdraw { request: Request, reason: String },
+    /// The state may be out of date: disarm, and do nothing until an operator arms again (`verify.rs`).
+    Distrust { reason: String },
+    /// Correct such a state: the instance runs on this node.
+    Adopt {
+        instance: InstanceId,
+        node: NodeId,
+        /// What the node's agent reports; 0 if it knows none.
+        epoch: Epoch,
+        reason: String,
+    },
+    /// Once this member has left the cluster, its certificate counts for nothing.
+    Retire { member: MemberId },
     /// A new leader begins; its log index is the leadership epoch (R10).
     TookOver {
         member: MemberId,
@@ -187,6 +201,35 @@ pub enum Command {
     },
     /// What a leader decides. Applied only if that leadership is still the newest.
     Lead { leader: LeaderEpoch, step: Step },
+}
+
+/// An order that may have to wait.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    Evacuate(InstanceId),
+    Drain(NodeId),
+    Fence(NodeId),
+    Release(NodeId),
+}
+
+impl Request {
+    /// Its verb and its object, as operators type them.
+    pub fn words(&self) -> (&'static str, &str) {
+        match self {
+            Request::Evacuate(name) => ("evacuate", name.as_str()),
+            Request::Drain(name) => ("drain", name.as_str()),
+            Request::Fence(name) => ("fence", name.as_str()),
+            Request::Release(name) => ("release", name.as_str()),
+        }
+    }
+}
+
+impl std::fmt::Display for Request {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (verb, name) = self.words();
+        write!(f, "{verb} {name}")
+    }
 }
 
 /// What an operator can do to a node by hand, through its first fencing level.
@@ -395,6 +438,10 @@ impl Command {
             | Command::Release { .. }
             | Command::ByHand { .. }
             | Command::Drill { .. }
+            | Command::Withdraw { .. }
+            | Command::Distrust { .. }
+            | Command::Adopt { .. }
+            | Command::Retire { .. }
             | Command::Backup { .. }
             | Command::TookOver { .. }
             | Command::Lead { .. } => false,

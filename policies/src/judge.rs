@@ -123,6 +123,10 @@ pub(crate) fn judge(record: &NodeRecord, rules: &Detection, memory: &Memory, now
         }
         let Some(sight) = report.sights.get(node) else { continue };
         evidence.members.insert(*member, sight.clone());
+        // Another member hears it, so its agent may just not know this one's address.
+        if known && matches!(sight, Sight::Silent { never: true, .. }) && memory.is_heard(node, now) {
+            continue;
+        }
         let counts_from = memory.counts_from(node, sight, rules);
         let mut meaning = sight.meaning(known);
         // Written before the node began to live as it does now, or too soon after.

@@ -24,9 +24,13 @@ impl Command {
             Command::Forced { order, .. } => order.needs(),
             Command::Lead { step, .. } => step.needs(),
             Command::SetPolicy { policy, .. } => policy.needs(),
-            Command::ByHand { hand: Hand::ShutDown, .. } | Command::Drill { .. } | Command::Piece { .. } => {
-                Level::PROOFS
-            }
+            Command::ByHand { hand: Hand::ShutDown, .. }
+            | Command::Drill { .. }
+            | Command::Piece { .. }
+            | Command::Withdraw { .. }
+            | Command::Distrust { .. }
+            | Command::Adopt { .. }
+            | Command::Retire { .. } => Level::PROOFS,
             Command::Note { .. }
             | Command::DeletePolicy { .. }
             | Command::Delete { .. }

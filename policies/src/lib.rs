@@ -60,13 +60,16 @@ mod sights;
 pub mod spares;
 pub mod state;
 mod steps;
+pub mod text;
 mod unable;
+mod verify;
 pub mod view;
 pub mod wait_end;
 mod waiting;
 pub mod watch;
 pub mod window;
 mod wiring;
+mod withdraw;
 
 pub use applies::Applies;
 pub use command::*;

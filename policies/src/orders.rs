@@ -20,6 +20,11 @@ impl ClusterState {
         reason: &str,
         until: Option<Wall>,
     ) {
+        if armed && self.unverified().is_some() {
+            self.verification = Verification::Done(story.index);
+        }
+        // Only a person can verify the state, so no timer arms it.
+        let until = until.filter(|_| self.unverified().is_none());
         let order = Order { until, ..Order::new(by, reason, story.at) };
         self.armed = Armed { armed, order };
         let word = if armed { "armed" } else { "disarmed" };
@@ -196,6 +201,10 @@ impl ClusterState {
             | Command::Arm { .. }
             | Command::Disarm { .. }
             | Command::Cancel { .. }
+            | Command::Withdraw { .. }
+            | Command::Distrust { .. }
+            | Command::Adopt { .. }
+            | Command::Retire { .. }
             | Command::TookOver { .. }
             | Command::Lead { .. } => {}
         }

@@ -2,6 +2,7 @@
 //! Never acts, never remembers: a new leader that calls it goes on where the old one stopped.
 
 mod aftermath;
+mod caution;
 mod claim;
 mod drill;
 mod evidence;
@@ -83,6 +84,9 @@ pub(crate) fn plan_all(desk: &Desk) -> Wishes {
 fn plan_for(desk: &Desk, nodes: &[&NodeRecord], instances: &[&InstanceRecord]) -> Wishes {
     let mut wishes = Wishes::default();
     desk.worked(nodes.len() + instances.len());
+    if let Some(order) = desk.state.unverified() {
+        return desk.stand_still(order, nodes, instances);
+    }
     for plan in desk.state.running() {
         desk.advance(plan, &mut wishes);
     }
@@ -168,6 +172,12 @@ impl<'a> Desk<'a> {
             return;
         }
         match self.decide(record, from, cause) {
+            Ok(decision)
+                if decision.cause != Cause::Ordered
+                    && let Some(distrust) = self.forgotten_failover(record) =>
+            {
+                wishes.commands.push(distrust);
+            }
             Ok(decision) => wishes.lead(self.leader, Step::Begin(Box::new(decision))),
             Err(why) => {
                 // A refusal is committed once per kind; numbers in it may change without a new entry.
@@ -189,6 +199,11 @@ impl<'a> Desk<'a> {
         }
         let brakes = &policy.policy.brakes;
         let mut gates = self.standing().may_begin(from, &cause, brakes)?;
+        if !matches!(cause, Cause::Ordered | Cause::DidNotStart)
+            && let Some(why) = self.may_be_starting(record, from)
+        {
+            return Err(why);
+        }
         let kexecs = self.state.kexecs(instance, &policy.policy);
         let wish = Wish { instance, spares: &policy.policy.spares, from, kexecs };
         let Choice { spare, start, gives_up, runners_up, risk } =

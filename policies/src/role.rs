@@ -21,6 +21,11 @@ impl ClusterState {
         let Some(record) = self.nodes.get(node) else {
             return BootRole::Waits { why: format!("there is no node {node}") };
         };
+        if self.unverified().is_some() {
+            return BootRole::Waits {
+                why: "the cluster's data may be out of date; run `hactl verify`".to_owned(),
+            };
+        }
         let instance = match &record.state {
             NodeState::Active { instance } => instance,
             NodeState::Spare | NodeState::Reserved { .. } if record.node.standby.is_some() => {

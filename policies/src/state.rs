@@ -7,7 +7,7 @@ use crate::records::{Record, Records};
 use crate::waiting::Waiting;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use vocabulary::words::*;
@@ -44,6 +44,32 @@ pub struct ClusterState {
     /// Pieces of documents that are not in force yet, each with its log index.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub staged: Vec<(LogIndex, Arc<Documents>)>,
+    #[serde(default, skip_serializing_if = "Verification::was_never_due")]
+    pub verification: Verification,
+    /// Members that an operator has asked to remove. Raft's membership says whether they are gone.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub retired: BTreeSet<MemberId>,
+}
+
+/// Whether the state can be trusted to say what runs where (`verify.rs`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verification {
+    /// By the entry that armed the cluster; 0 if it was never in doubt.
+    Done(LogIndex),
+    Due(Order),
+}
+
+impl Default for Verification {
+    fn default() -> Self {
+        Verification::Done(LogIndex(0))
+    }
+}
+
+impl Verification {
+    fn was_never_due(&self) -> bool {
+        *self == Verification::default()
+    }
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's skip_serializing_if wants a reference")]
@@ -420,6 +446,8 @@ impl Default for ClusterState {
             plans: Records::default(),
             epochs_gone: Epoch(0),
             staged: vec![],
+            verification: Verification::default(),
+            retired: BTreeSet::new(),
         }
     }
 }

@@ -225,6 +225,10 @@ impl Metrics {
             | Command::Release { .. }
             | Command::ByHand { .. }
             | Command::Drill { .. }
+            | Command::Withdraw { .. }
+            | Command::Distrust { .. }
+            | Command::Adopt { .. }
+            | Command::Retire { .. }
             | Command::Backup { .. }
             | Command::TookOver { .. } => {}
         }

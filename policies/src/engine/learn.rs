@@ -107,6 +107,10 @@ impl Engine {
             | Command::ConfirmOff { .. }
             | Command::Approve { .. }
             | Command::Cancel { .. }
+            | Command::Withdraw { .. }
+            | Command::Distrust { .. }
+            | Command::Adopt { .. }
+            | Command::Retire { .. }
             | Command::Backup { .. }
             | Command::Release { .. } => {}
         }

@@ -31,7 +31,7 @@ const ROWS: &[&Row] = &[&POWER_ON, &POWER_OFF, &SHUT_DOWN, &INTERRUPT, &CLAIM, &
 
 const POWER_ON: Row = Row {
     is: |action| matches!(action, Action::PowerOn { .. }),
-    allows: |record, _| is_out_of_service(record),
+    allows: |record, _| matches!(record.state, NodeState::Spare | NodeState::Active { .. }),
     due: only_on_order,
     limit: |policy| policy.fencing.level_deadline,
 };
@@ -98,7 +98,7 @@ fn allows(record: &NodeRecord, action: &Action) -> bool {
     Row::of(action).is_some_and(|row| (row.allows)(record, action))
 }
 
-/// A node that carries an instance is switched only in maintenance, or the cluster would take it for failed.
+/// A node that carries an instance is switched off only in maintenance, or the cluster would take it for failed.
 fn is_out_of_service(record: &NodeRecord) -> bool {
     record.state == NodeState::Spare
         || matches!(record.state, NodeState::Active { .. }) && record.maintenance.is_some()
@@ -135,10 +135,16 @@ pub(super) fn admit(
 }
 
 /// Of an operator's command.
-pub(crate) fn admit_order(state: &ClusterState, action: &Action, order: Order) -> Result<Admitted, Rejected> {
+pub(crate) fn admit_order(
+    state: &ClusterState,
+    action: &Action,
+    mut order: Order,
+) -> Result<Admitted, Rejected> {
     state.no_plan_about(action.node())?;
     let record = state.node(action.node())?;
-    if !allows(record, action) {
+    // Starting an instance's node needs the certainty that the instance is still there.
+    let may_start = !state.level.is_first() && state.unverified().is_none() || is_out_of_service(record);
+    if !allows(record, action) || matches!(action, Action::PowerOn { .. }) && !may_start {
         let wanted = match record.state {
             NodeState::Active { .. } => {
                 "in maintenance; run `hactl node maintenance on` first, or move its instance with `hactl node drain`"
@@ -155,6 +161,12 @@ pub(crate) fn admit_order(state: &ClusterState, action: &Action, order: Order) -
     if record.node.fencing.is_empty() {
         let why = "it has no fence device; add one under `fencing`".to_owned();
         return Err(Rejected::BadValue { what: node_key(action.node()), why });
+    }
+    if matches!(action, Action::PowerOn { .. }) && !is_out_of_service(record) {
+        // No failover begins until then (`planner/caution.rs`).
+        let policy = state.policy_of_node(action.node());
+        order.until =
+            policy.map(|(_, it)| Wall(order.at.0.saturating_add(it.policy.takeover.start_deadline.0)));
     }
     let wish =
         if let Action::ShutDown { node } = action { format!("shut down {node}") } else { action.to_string() };

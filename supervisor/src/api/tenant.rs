@@ -147,6 +147,10 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Release { .. }
         | Command::ByHand { .. }
         | Command::Drill { .. }
+        | Command::Withdraw { .. }
+        | Command::Distrust { .. }
+        | Command::Adopt { .. }
+        | Command::Retire { .. }
         | Command::TookOver { .. }
         | Command::Lead { .. } => Err(not_for_tenants(caller)),
     }

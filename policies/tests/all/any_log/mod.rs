@@ -33,6 +33,9 @@ pub enum Want {
     Fence(Pick),
     ConfirmOff(Pick),
     Cancel(Pick),
+    Withdraw(Pick, u8),
+    Distrust,
+    Adopt(Pick, Pick),
     Release(Pick),
     Delete(Pick, Pick),
     TookOver(Pick),
@@ -87,6 +90,9 @@ impl Want {
             5 => Want::Drain(pa),
             6 => Want::Fence(pa),
             7 | 8 => Want::ConfirmOff(pa),
+            9 if d % 3 == 1 => Want::Withdraw(pa, b % 4),
+            9 if rarely => Want::Distrust,
+            9 if d % 6 == 2 => Want::Adopt(pa, pb),
             9 => Want::Cancel(pa),
             10 | 11 => Want::Release(pa),
             12 => Want::TookOver(pa),
@@ -327,6 +333,19 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
         Want::Fence(at) => Command::Fence { node: node(at), reason: reason() },
         Want::ConfirmOff(at) => Command::ConfirmOff { node: node(at), reason: reason() },
         Want::Cancel(at) => Command::Cancel { plan: plan(at), reason: reason() },
+        Want::Withdraw(at, kind) => {
+            let request = match kind {
+                0 => Request::Evacuate(instance(at)),
+                1 => Request::Drain(node(at)),
+                2 => Request::Fence(node(at)),
+                _ => Request::Release(node(at)),
+            };
+            Command::Withdraw { request, reason: reason() }
+        }
+        Want::Distrust => Command::Distrust { reason: reason() },
+        Want::Adopt(at, to) => {
+            Command::Adopt { instance: instance(at), node: node(to), epoch: Epoch(0), reason: reason() }
+        }
         Want::Release(at) => Command::Release { node: node(at), reason: reason() },
         Want::Delete(what, at) => {
             let what = match what.of(5) {
@@ -601,7 +620,9 @@ fn hands_keep_off(before: &ClusterState, state: &ClusterState) -> Result<(), Str
         let in_service = matches!(record.state, NodeState::Active { .. }) && record.maintenance.is_none();
         let action = &ordered.intent.action;
         let may_run = matches!(record.state, NodeState::Spare | NodeState::Active { .. });
-        let fits = matches!(action, Action::PowerOn { .. }) && may_run && !in_service
+        let fits = matches!(action, Action::PowerOn { .. })
+            && may_run
+            && (!in_service || before.unverified().is_none())
             || matches!(action, Action::PowerOff { .. }) && !in_service
             || matches!(action, Action::Interrupt { .. }) && may_run;
         holds!(fits && (before.plan_of_node(name).is_none() || record.must_stay_off()), "{action} by hand");

@@ -521,6 +521,19 @@ fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Command, Stri
         "fence" => Command::Fence { node: node()?, reason },
         "confirm-off" => Command::ConfirmOff { node: node()?, reason },
         "cancel" => Command::Cancel { plan: parse(first)?, reason },
+        "withdraw" => {
+            let name = rest.get(1).copied().unwrap_or_default();
+            let request =
+                serde_json::from_value(serde_json::json!({ first: name })).map_err(|e| e.to_string())?;
+            Command::Withdraw { request, reason: rest.get(2..).unwrap_or_default().join(" ") }
+        }
+        "distrust" => Command::Distrust { reason: rest.join(" ") },
+        "adopt" => Command::Adopt {
+            instance: parse(first)?,
+            node: parse(&reason)?,
+            epoch: Epoch(0),
+            reason: "seen there".to_owned(),
+        },
         "approve" => Command::Approve { instance: parse(first)?, reason },
         "release" => Command::Release { node: node()?, reason },
         "power-on" => Command::ByHand { node: node()?, hand: Hand::PowerOn, reason },

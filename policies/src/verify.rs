@@ -1,0 +1,76 @@
+//! A state that may be out of date: restored from a backup, or taken over from one survivor. Part of `apply`.
+//!
+//! Instances may have moved since, so acting on it could start one twice or power off its rightful node. The cluster therefore
+//! only watches until an operator has compared the state with the servers and armed it.
+
+use crate::apply::{Story, instance_key, node_key, not_there, wrong_state};
+use crate::command::Rejected;
+use crate::plan::Verdict;
+use crate::state::{ClusterState, NodeState, Order, Verification};
+use vocabulary::words::*;
+
+impl ClusterState {
+    /// Why the state is not trusted, if it is not.
+    pub fn unverified(&self) -> Option<&Order> {
+        match &self.verification {
+            Verification::Due(order) => Some(order),
+            Verification::Done(_) => None,
+        }
+    }
+
+    /// Disarms, and drops the orders that wait: they may have been carried out or taken back since.
+    pub(crate) fn distrust(&mut self, story: &mut Story, by: &str, reason: &str) -> Result<(), Rejected> {
+        self.arm(story, by, false, reason, None);
+        self.verification = Verification::Due(self.armed.order.clone());
+        let order = Order::new(by, "it may be out of date", story.at);
+        for request in Vec::from_iter(self.pending().into_iter().map(|(request, _)| request)) {
+            self.withdraw(story, &request, &order)?;
+        }
+        Ok(())
+    }
+
+    /// Records that the instance runs on another node. Nothing is done to either, so the old one is cordoned.
+    pub(crate) fn adopt(
+        &mut self,
+        story: &mut Story,
+        (name, node, seen): (&InstanceId, &NodeId, Epoch),
+        Order { by, reason, .. }: &Order,
+    ) -> Result<(), Rejected> {
+        let record = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
+        if self.unverified().is_none() {
+            let why = "it can be corrected only after a restore or recovery; move it with `hactl node drain`";
+            return Err(Rejected::InUse { what: instance_key(name), why: why.to_owned() });
+        }
+        let (old, target) = (record.node.clone(), self.node(node)?);
+        self.no_plan_about(&old)?;
+        self.no_plan_about(node)?;
+        target.no_drill()?;
+        if old == *node || self.instance_on(node).is_some() {
+            return Err(wrong_state(target, "free; adopt its own instance to another node first"));
+        }
+        let networks = &record.instance.networks;
+        let unfit = (target.node.ports.len() < networks.len()).then(|| format!("too few ports for {name}"));
+        if let Some(why) =
+            unfit.or_else(|| crate::placement::unlike(networks, &target.node.ports, &self.providers))
+        {
+            return Err(Rejected::BadValue { what: node_key(node), why });
+        }
+        let epoch = Epoch(record.epoch.0.saturating_add(1)).max(seen);
+        let from = self.node_mut(&old)?;
+        if matches!(from.state, NodeState::Active { .. }) {
+            (from.state, from.verdict, from.cordoned) = (NodeState::Spare, Verdict::Unknown, true);
+        }
+        (from.withheld, from.approved) = (None, None);
+        self.node_mut(node)?.state = NodeState::Active { instance: name.clone() };
+        if let Some(record) = self.instances.get_mut(name) {
+            (record.node, record.epoch, record.evacuate) = (node.clone(), epoch, None);
+        }
+        let about = [instance_key(name), node_key(&old), node_key(node)];
+        story.tell(&about, format!("{by} recorded that {name} runs on {node} (epoch {epoch}): {reason}"));
+        story.tell(
+            &about,
+            format!("{old} is out of use; check that it is off and has no access to the volumes of {name}"),
+        );
+        Ok(())
+    }
+}
