@@ -32,6 +32,7 @@ const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 const ACQUAINTANCES: &str = "acquaintances";
+const PAST: &str = "past";
 const HEAD: &str = "head";
 const DATA: &str = "data";
 
@@ -310,6 +311,14 @@ impl Disk {
 
     pub(crate) async fn save_acquaintances(&self, known: &BTreeMap<u64, u64>) -> Result<(), DiskError> {
         self.write(Write::Meta { key: ACQUAINTANCES, record: encode("the known members", known)? }).await
+    }
+
+    pub(crate) fn past(&self) -> Result<crate::card::Past, DiskError> {
+        Ok(self.meta(PAST)?.unwrap_or_default())
+    }
+
+    pub(crate) async fn save_past(&self, past: &crate::card::Past) -> Result<(), DiskError> {
+        self.write(Write::Meta { key: PAST, record: encode("the member's marks", past)? }).await
     }
 
     /// Which store each member that we ever talked to had.

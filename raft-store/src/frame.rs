@@ -191,6 +191,8 @@ pub(crate) struct Hello {
     /// Which store it speaks for (see `identity.rs`).
     pub(crate) store: u64,
     pub(crate) purpose: Purpose,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) card: Option<crate::card::Card>,
 }
 
 /// The answer to a hello that was accepted.
@@ -200,6 +202,8 @@ pub(crate) struct Welcome {
     #[serde(default)]
     pub(crate) level: u32,
     pub(crate) store: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) card: Option<crate::card::Card>,
 }
 
 /// The answer to a hello or request that was not.
@@ -341,7 +345,7 @@ mod tests {
 
         #[test]
         fn a_damaged_hello_never_panics(at in 0_usize..100, to in any::<u8>(), cluster in ".{0,40}") {
-            let hello = Hello { level: 2, lease_ms: Some(250), protocol: PROTOCOL, cluster, member: 3, store: 7, purpose: Purpose::Append };
+            let hello = Hello { level: 2, lease_ms: Some(250), protocol: PROTOCOL, cluster, member: 3, store: 7, purpose: Purpose::Append, card: None };
             let mut frame = Frame::json(Kind::Hello, 0, &hello).unwrap();
             prop_assert_eq!(&frame.parse::<Hello>().unwrap(), &hello);
             if let Some(byte) = frame.body.get_mut(at) {

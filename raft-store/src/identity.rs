@@ -153,6 +153,12 @@ pub(crate) fn open(dir: &Path, member: MemberId, cluster: &str) -> Result<Home, 
     Ok(Home { disk, identity, fresh, lock: Some(lock) })
 }
 
+/// When the store's file was created, if the file system knows. A copy has another time, however it was made.
+pub(crate) fn born(dir: &Path) -> Option<u64> {
+    let created = dir.join(STORE).metadata().and_then(|file| file.created()).ok()?;
+    u64::try_from(created.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos()).ok()
+}
+
 /// The same on a medium, whose owner vouches that it never was another member's and is empty only the first time.
 pub(crate) fn open_on(medium: &Arc<dyn Medium>, member: MemberId, cluster: &str) -> Result<Home, OpenError> {
     let damaged = |error: DiskError| damaged(Path::new("the medium"), member, &error);

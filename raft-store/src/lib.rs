@@ -11,6 +11,8 @@
 //! openraft  <- log (redb), machine (policies), network     what openraft asks for
 //! disk     one writer thread, one fsync for all that waits
 //! identity whose directory; never an empty start by mistake
+//! standing old copies, clones, removed members; by cards (card) in handshakes (greet), which also carry the time
+//! survivor a cluster of one, from a stopped member or a backup
 //! lease    until when nobody else can lead; gate: which votes we may give
 //! network -> peers -> link  ===TLS===>  listen             four connections per pair, heartbeats on their own
 //! ground   what all this stands on: a machine (tls_wire), or a simulation
@@ -26,6 +28,7 @@
 extern crate self as raft_store;
 
 mod backlog;
+mod card;
 mod clock;
 #[cfg(test)]
 #[path = "../tests/all/common.rs"]
@@ -36,6 +39,7 @@ mod disk;
 mod flight;
 mod frame;
 mod gate;
+mod greet;
 pub mod ground;
 mod history;
 mod identity;
@@ -50,13 +54,17 @@ mod network;
 #[doc(hidden)]
 pub mod parse;
 mod peers;
+mod places;
 #[cfg(test)]
 mod real;
 mod seal;
+mod standing;
 mod store;
 mod succession;
+mod survivor;
 #[cfg(test)]
 mod tests;
+mod time;
 mod tls_wire;
 mod types;
 
@@ -66,8 +74,11 @@ pub use flight::{Blocks, Cursor, Flight, Tape, TapeState};
 pub use history::{History, QUERY_EVENTS_MAX, Query};
 pub use identity::OpenError;
 pub use members::MemberError;
+pub use places::{Guest, Places, Vacancy};
+pub use standing::Concern;
 pub use store::{
     BarrierError, BootstrapError, DEPOSED_MEANWHILE, MESSAGE_BYTES_MAX, PROPOSAL_BYTES_MAX, Progress,
     ProposeError, Store, StoreEvent,
 };
+pub use survivor::Survivor;
 pub use types::Member;

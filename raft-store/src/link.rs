@@ -175,6 +175,7 @@ pub(crate) async fn connect(route: &Route) -> io::Result<Box<dyn Stream>> {
         member: route.me.0,
         store: route.store,
         purpose: route.purpose,
+        card: Some(route.acquaintances.standing.card_for(route.peer.0)),
     };
     frame::write(&mut stream, &Frame::json(Kind::Hello, 0, &hello).map_err(io::Error::other)?).await?;
     let answer = frame::read(&mut stream, HELLO_BYTES_MAX).await?;
@@ -184,6 +185,12 @@ pub(crate) async fn connect(route: &Route) -> io::Result<Box<dyn Stream>> {
     }
     let welcome = answer.parse::<Welcome>().map_err(io::Error::other)?;
     route.acquaintances.meet(route.peer, welcome.store, welcome.level).await.map_err(io::Error::other)?;
+    route
+        .acquaintances
+        .standing
+        .welcomed(route.peer.0, welcome.card, route.purpose)
+        .await
+        .map_err(io::Error::other)?;
     Ok(stream)
 }
 

@@ -16,6 +16,8 @@ use crate::ground::{Door, Knock, Proven, Stream, Wire};
 use crate::identity::Identity;
 use crate::inbox::Inbox;
 use crate::peers::Acquaintances;
+use crate::places::{Guest, Places};
+use crate::standing::Unfit;
 use crate::store::StoreEvent;
 use crate::succession;
 use crate::types::{Entry, LogId, Types, Vote};
@@ -25,7 +27,7 @@ use policies::{MemberId, Millis, causes};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{RwLock, Semaphore, mpsc};
+use tokio::sync::{RwLock, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -65,6 +67,8 @@ enum Refused {
     Certificate(MemberId),
     #[error(transparent)]
     Stranger(#[from] crate::peers::Stranger),
+    #[error(transparent)]
+    Unfit(#[from] Unfit),
     #[error("a {0:?} is not a request")]
     NotARequest(Kind),
     #[error("{0} sent a request under another member's id")]
@@ -91,11 +95,11 @@ fn core(error: impl std::error::Error) -> Refused {
 
 /// Accepts until it is dropped; then all connections close.
 pub(crate) async fn accept(door: Box<dyn Door>, service: Arc<Service>) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let mut places = Places::new(CONNECTIONS_MAX, Duration::from_millis(service.timing.election_max.0));
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
+        let Some(vacancy) = places.vacancy().await else { return };
         match door.accept().await {
             Err(error) => {
                 tracing::warn!(%error, "cannot accept a member's connection; retrying");
@@ -103,9 +107,9 @@ pub(crate) async fn accept(door: Box<dyn Door>, service: Arc<Service>) {
             }
             Ok(knock) => {
                 let service = Arc::clone(&service);
-                connections.spawn(async move {
+                connections.spawn(places.seat(vacancy, |guest| async move {
                     let address = knock.from.clone();
-                    match connection(&service, knock).await {
+                    match connection(&service, knock, &guest).await {
                         Ok(()) => {}
                         Err(error) if is_goodbye(&error) => {
                             tracing::debug!(address, %error, "connection ended");
@@ -114,8 +118,7 @@ pub(crate) async fn accept(door: Box<dyn Door>, service: Arc<Service>) {
                             tracing::warn!(address, why = causes(&error), "rejected an incoming connection");
                         }
                     }
-                    drop(place);
-                });
+                }));
             }
         }
     }
@@ -127,12 +130,18 @@ fn is_goodbye(error: &io::Error) -> bool {
     matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe | ConnectionAborted)
 }
 
-async fn connection(service: &Service, knock: Knock) -> io::Result<()> {
+async fn connection(service: &Service, knock: Knock, guest: &Guest) -> io::Result<()> {
+    let from = knock.from.clone();
     let late = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out");
     let welcomed = timeout(HANDSHAKE_LIMIT, handshake(service, knock)).await.map_err(late)??;
     let (stream, hello) = welcomed;
+    // It has its welcome, which tells it so.
+    if service.acquaintances.standing.is_removed(hello.member) {
+        return Ok(());
+    }
+    guest.recognise();
     let mut session = Session { service, peer: hello.member, led: None, receiving: Vec::new() };
-    let ended = serve(&mut session, stream, &hello).await;
+    let ended = serve(&mut session, stream, &hello, &from).await;
     if let (Purpose::Heartbeat, Some(leader), Some(lease)) = (hello.purpose, session.led, hello.lease_ms)
         && !service.acquaintances.cluster_level().is_first()
         && let Err(why) = session.succeed(leader, Millis(lease)).await
@@ -142,10 +151,19 @@ async fn connection(service: &Service, knock: Knock) -> io::Result<()> {
     ended
 }
 
-async fn serve(session: &mut Session<'_>, mut stream: Box<dyn Stream>, hello: &Hello) -> io::Result<()> {
+async fn serve(
+    session: &mut Session<'_>,
+    mut stream: Box<dyn Stream>,
+    hello: &Hello,
+    from: &str,
+) -> io::Result<()> {
     let idle = |_elapsed| io::Error::new(io::ErrorKind::UnexpectedEof, "idle");
     loop {
         let frame = timeout(IDLE_LIMIT, frame::read(&mut stream, FRAME_BYTES_MAX)).await.map_err(idle)??;
+        if let Some(card) = &hello.card {
+            let standing = &session.service.acquaintances.standing;
+            standing.admit_caller(hello.member, card.run, from).map_err(io::Error::other)?;
+        }
         if hello.purpose == Purpose::Message && frame.kind == Kind::Message {
             session.message(frame.body);
             continue;
@@ -166,9 +184,8 @@ fn refusal(kind: Kind, id: u64, refused: &Refused) -> io::Result<Frame> {
 async fn handshake(service: &Service, knock: Knock) -> io::Result<(Box<dyn Stream>, Hello)> {
     let (mut stream, proven) = knock.enters.await?;
     let first = frame::read(&mut stream, HELLO_BYTES_MAX).await?;
-    match check_hello(service, &proven, &first).await {
-        Ok(hello) => {
-            let welcome = Welcome { level: service.acquaintances.ours.into(), store: service.identity.store };
+    match check_hello(service, &proven, &first, &knock.from).await {
+        Ok((hello, welcome)) => {
             let frame = Frame::json(Kind::Welcome, 0, &welcome).map_err(io::Error::other)?;
             frame::write(&mut stream, &frame).await?;
             Ok((stream, hello))
@@ -180,7 +197,12 @@ async fn handshake(service: &Service, knock: Knock) -> io::Result<(Box<dyn Strea
     }
 }
 
-async fn check_hello(service: &Service, proven: &Proven, first: &Frame) -> Result<Hello, Refused> {
+async fn check_hello(
+    service: &Service,
+    proven: &Proven,
+    first: &Frame,
+    from: &str,
+) -> Result<(Hello, Welcome), Refused> {
     if first.kind != Kind::Hello {
         return Err(Refused::NoHello(first.kind));
     }
@@ -197,7 +219,12 @@ async fn check_hello(service: &Service, proven: &Proven, first: &Frame) -> Resul
         return Err(Refused::Certificate(member));
     }
     service.acquaintances.meet(member, hello.store, hello.level).await?;
-    Ok(hello)
+    let mut welcome =
+        Welcome { level: service.acquaintances.ours.into(), store: service.identity.store, card: None };
+    if let Some(card) = &hello.card {
+        welcome.card = Some(service.acquaintances.standing.called(hello.member, card, from).await?);
+    }
+    Ok((hello, welcome))
 }
 
 /// One connection whose peer we know.
@@ -246,6 +273,7 @@ impl Session<'_> {
 
     async fn append(&mut self, append: Append) -> Result<Appended, Refused> {
         self.must_be_of_peer(append.vote)?;
+        self.service.acquaintances.standing.admit_append(&append)?;
         self.led = Some(append.vote);
         let request = AppendEntriesRequest {
             vote: append.vote.into(),
@@ -264,6 +292,7 @@ impl Session<'_> {
 
     async fn vote(&self, ballot: Ballot) -> Result<Voted, Refused> {
         self.must_be_of_peer(ballot.vote)?;
+        self.service.acquaintances.standing.may_vote(ballot.last)?;
         let in_hand = self.service.gate.admit(boottime(), ballot.vote)?;
         let request = VoteRequest::new(ballot.vote.into(), ballot.last.map(openraft::LogId::from));
         let response = self.service.raft.vote(request).await.map_err(core)?;
@@ -276,6 +305,7 @@ impl Session<'_> {
 
     async fn snapshot(&mut self, chunk: Chunk, data: &[u8]) -> Result<Vote, Refused> {
         self.must_be_of_peer(chunk.vote)?;
+        self.service.acquaintances.standing.may_follow()?;
         if chunk.offset == 0 {
             self.receiving.clear();
         }
@@ -329,6 +359,7 @@ impl Session<'_> {
     /// Campaigns if we follow `leader` and have not heard it for so long. While this is decided openraft hears no leader,
     /// and its queue is in order, so nothing is promised between the look and the campaign.
     async fn campaign_after(&self, leader: Vote, promise: Duration) -> Result<(), Refused> {
+        self.service.acquaintances.standing.may_lead()?;
         let _deaf = self.service.hearing.write().await;
         let look = |state: &openraft::RaftState<_, _, TokioInstant>| {
             (Vote::from(*state.vote_ref()), state.vote_last_modified().map(|heard| heard.elapsed()))

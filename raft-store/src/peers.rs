@@ -11,6 +11,7 @@ use crate::ground::Wire;
 use crate::identity::Identity;
 use crate::link::{Link, Route};
 use crate::machine::Shared;
+use crate::standing::Standing;
 use policies::{Level, MemberId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -49,13 +50,19 @@ pub(crate) struct Acquaintances {
     levels: Mutex<BTreeMap<MemberId, Level>>,
     /// The highest level that we announce.
     pub(crate) ours: Level,
+    pub(crate) standing: Standing,
     state: Shared,
 }
 
 impl Acquaintances {
-    pub(crate) fn open(disk: Arc<Disk>, state: Shared, ours: Level) -> Result<Acquaintances, DiskError> {
+    pub(crate) fn open(
+        disk: Arc<Disk>,
+        state: Shared,
+        ours: Level,
+        standing: Standing,
+    ) -> Result<Acquaintances, DiskError> {
         let known = tokio::sync::Mutex::new(disk.acquaintances()?);
-        Ok(Acquaintances { disk, known, levels: Mutex::default(), ours, state })
+        Ok(Acquaintances { disk, known, levels: Mutex::default(), ours, standing, state })
     }
 
     pub(crate) fn cluster_level(&self) -> Level {

@@ -18,6 +18,7 @@ use crate::log::Log;
 use crate::machine::{Machine, Shared, TookOver};
 use crate::network::Network;
 use crate::peers::{Acquaintances, Peers};
+use crate::standing::Standing;
 use crate::tls_wire::{TlsDoor, TlsWire};
 use crate::types::{Address, Member, Types, Vote};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, InitializeError, RaftError};
@@ -214,8 +215,11 @@ impl Store {
         let machine = Machine::open(Arc::clone(&disk), events.clone(), recorder).map_err(damaged)?;
         let (state, took_over) = (machine.shared(), machine.took_over());
         let gate = Arc::new(Gate::new(home.fresh, started, timing.election_max));
+        let born = home.lock.as_ref().and_then(|_| identity::born(&dir));
+        let standing = Standing::open(me.0, Arc::clone(&disk), Arc::clone(&state), born).map_err(damaged)?;
         let acquaintances = Arc::new(
-            Acquaintances::open(Arc::clone(&disk), Arc::clone(&state), settings.supports).map_err(damaged)?,
+            Acquaintances::open(Arc::clone(&disk), Arc::clone(&state), settings.supports, standing)
+                .map_err(damaged)?,
         );
         let network = Network {
             peers: Arc::new(Peers::new(
@@ -234,6 +238,7 @@ impl Store {
         let raft = raft.map_err(|error| OpenError::Core(causes(&error)))?;
         // The core publishes who the members are before it takes its first question.
         raft.with_raft_state(|_| ()).await.map_err(|error| OpenError::Core(causes(&error)))?;
+        acquaintances.standing.metrics.get_or_init(|| raft.metrics());
 
         let inbox = Arc::<Inbox>::default();
         let service = Service {
@@ -250,6 +255,7 @@ impl Store {
         let closing = Arc::new(AtomicBool::new(false));
         let mut tasks = JoinSet::new();
         tasks.spawn(listen::accept(door, Arc::new(service)));
+        tasks.spawn(crate::greet::run(raft.clone(), Arc::clone(&network.peers), events.clone()));
         tasks.spawn(watch(raft.clone(), Arc::clone(&network.peers), me, events, Arc::clone(&closing)));
         if !home.fresh {
             tasks.spawn(campaign_later(raft.clone(), timing.election_min));
@@ -391,6 +397,9 @@ impl Store {
         if self.inner.transferring.load(Ordering::SeqCst) || self.dead().is_some() {
             return None;
         }
+        if self.is_copy() || self.standing().may_lead().is_err() {
+            return None;
+        }
         let metrics = self.inner.raft.metrics();
         let (vote, membership) = {
             let metrics = metrics.borrow();
@@ -481,7 +490,9 @@ impl Store {
 
     /// Stops and closes everything. Queued writes are finished; every later call fails.
     pub async fn shutdown(&self) {
-        self.inner.closing.store(true, Ordering::SeqCst);
+        if !self.inner.closing.swap(true, Ordering::SeqCst) && self.dead().is_none() {
+            self.mark().await;
+        }
         let tasks = std::mem::take(&mut *self.inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
         drop(tasks);
         if let Err(error) = self.inner.raft.shutdown().await {

@@ -4,5 +4,6 @@
 
 mod cluster;
 mod common;
+mod copies;
 mod door;
 mod membership;

@@ -1,0 +1,161 @@
+//! Keeps the members' cards current, and brings an old copy back into the cluster.
+//!
+//! A greeting is a handshake and nothing else. An idle member greets every 10 s and writes nothing.
+
+use crate::card::bound;
+use crate::frame::Purpose;
+use crate::link;
+use crate::peers::Peers;
+use crate::standing::{Concern, Stage, Standing, Unfit};
+use crate::store::{Store, StoreEvent};
+use crate::types::{Types, Vote};
+use openraft::raft::VoteRequest;
+use openraft::{Raft, ServerState};
+use policies::MemberId;
+use std::mem::discriminant;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout};
+
+/// How often progress is marked. A rollback by less than this can go unnoticed. Lower: more fsyncs and handshakes.
+const MARK_EVERY: Duration = Duration::from_secs(1);
+/// Without news. Bounds the age of what is known about another member's clock.
+const GREET_EVERY: Duration = Duration::from_secs(10);
+/// The least pause between two rounds, whoever asks for one.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Runs until it is dropped, or tells why the process must end.
+pub(crate) async fn run(raft: Raft<Types>, peers: Arc<Peers>, events: mpsc::UnboundedSender<StoreEvent>) {
+    if let Err(why) = keep_up(&raft, &peers).await {
+        // Fails only when the supervisor has dropped its end, at shutdown.
+        drop(events.send(StoreEvent::Fatal(why.to_string())));
+    }
+}
+
+async fn keep_up(raft: &Raft<Types>, peers: &Peers) -> Result<(), Unfit> {
+    let standing = &peers.acquaintances.standing;
+    let (mut marked, mut told, mut greeted) = (None, vec![], Instant::now());
+    let (mut is_asked, mut abstains) = (true, false);
+    let mut greetings = JoinSet::new();
+    loop {
+        let metrics = raft.metrics().borrow().clone();
+        let fit = standing.may_lead();
+        if fit.is_err() != abstains {
+            peers.keep(|_| abstains);
+        }
+        if std::mem::replace(&mut abstains, fit.is_err()) || abstains {
+            raft.runtime_config().elect(!abstains);
+        }
+        // openraft cannot be told to step down; after the restart this member is a follower.
+        if metrics.state == ServerState::Leader {
+            fit?;
+        }
+        come_back(raft, standing).await?;
+        // A candidate without a quorum raises its term for ever; nobody counts on that.
+        let position = Some((metrics.last_log_index, metrics.vote.committed.then_some(metrics.vote)));
+        let has_moved = std::mem::replace(&mut marked, position) != position;
+        standing
+            .record(|past| {
+                if has_moved {
+                    past.advance(standing.run);
+                }
+            })
+            .await?;
+        let own = standing.concerns().into_iter().filter(|(id, _)| id.0 == standing.me);
+        let own: Vec<_> = own.map(|(_, concern)| discriminant(&concern)).collect();
+        let is_old = standing.known().stage != Stage::Sound;
+        if is_asked || has_moved || is_old || own != told || greeted.elapsed() >= GREET_EVERY {
+            (told, greeted) = (own, Instant::now());
+            for (id, address) in metrics.membership_config.nodes().filter(|(id, _)| **id != standing.me) {
+                let route = peers.route(*id, &address.peer, Purpose::Message, Duration::ZERO);
+                // The links report a member that cannot be reached.
+                greetings
+                    .spawn(async move { drop(timeout(route.connect_limit, link::connect(&route)).await) });
+            }
+        }
+        standing.news.send_replace(());
+        sleep(PAUSE).await;
+        while greetings.try_join_next().is_some() {}
+        let rest = if is_old { Duration::ZERO } else { MARK_EVERY - PAUSE };
+        // What the greetings brought is written now, not a second later.
+        standing.record(|_| {}).await?;
+        is_asked = timeout(rest, standing.greet.notified()).await.is_ok();
+    }
+}
+
+/// Takes an old copy one stage further, if it can go.
+async fn come_back(raft: &Raft<Types>, standing: &Standing) -> Result<(), Unfit> {
+    let stage = standing.known().stage.clone();
+    let next = match &stage {
+        Stage::Sound => return Ok(()),
+        Stage::Asking(witnesses) => {
+            let Some((term, last)) = bound(standing.me, witnesses) else { return Ok(()) };
+            // A vote for nobody, in a new term: none is given twice, and a leader that still counts lost entries is deposed.
+            let vote = Vote { term: term.saturating_add(1), member: 0, committed: false };
+            let request = VoteRequest::new(vote.into(), standing.disk.bounds()?.last.map(Into::into));
+            // A dead core is reported by `store::watch`.
+            if !raft.vote(request).await.is_ok_and(|answer| Vote::from(answer.vote) >= vote) {
+                return Ok(());
+            }
+            Stage::CatchingUp(last)
+        }
+        Stage::CatchingUp(last) if standing.disk.bounds()?.last >= *last => Stage::Sound,
+        Stage::CatchingUp(_) => return Ok(()),
+    };
+    let mut known = standing.known();
+    if known.stage == stage {
+        if next == Stage::Sound {
+            tracing::info!("this member has caught up and votes again");
+        }
+        known.stage = next;
+    }
+    Ok(())
+}
+
+impl Store {
+    pub(crate) fn standing(&self) -> &Standing {
+        &self.inner.network.peers.acquaintances.standing
+    }
+
+    /// Puts a new mark on disk at once, with the marks of the others that are not there yet.
+    pub async fn mark(&self) {
+        let standing = self.standing();
+        if let Err(error) = standing.record(|past| past.advance(standing.run)).await {
+            tracing::warn!(error = &error as &dyn std::error::Error, "cannot record this member's progress");
+        }
+    }
+
+    /// What is wrong with this member and with those that it hears from.
+    pub fn concerns(&self) -> Vec<(MemberId, Concern)> {
+        self.standing().concerns()
+    }
+
+    /// Changes whenever [`Store::concerns`] or [`Store::time_offset`] may have, and once a second.
+    pub fn news(&self) -> watch::Receiver<()> {
+        self.standing().news.subscribe()
+    }
+
+    /// The cluster's time of day less CLOCK_BOOTTIME, in milliseconds (`time.rs`).
+    pub fn time_offset(&self) -> i64 {
+        self.standing().time()
+    }
+
+    /// True if this store's file is a copy, as are those of all members that it has met: the whole cluster may be out of date.
+    /// It gets no lease until [`Store::accept_copy`].
+    pub fn is_copy(&self) -> bool {
+        self.standing().known().copied
+    }
+
+    /// Call it once the log says that the state may be out of date.
+    pub fn accept_copy(&self) {
+        self.standing().known().copied = false;
+        self.standing().greet.notify_one();
+    }
+
+    /// True for a member that an operator has removed.
+    pub fn is_removed(&self, id: MemberId) -> bool {
+        self.standing().is_removed(id.0)
+    }
+}
