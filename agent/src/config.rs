@@ -33,6 +33,8 @@ const KERNEL_BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 pub struct Config {
     pub node: NodeId,
     pub key: Key,
+    /// The file that the key stands in.
+    pub key_file: PathBuf,
     /// This life of its operating system.
     pub boot: BootId,
     pub epoch: EpochSource,
@@ -181,6 +183,7 @@ impl Config {
         let watchdog =
             raw.watchdog.map(|section| section.check(&raw.paths, interval, raw.write_probe.is_some()));
         let watchdog = watchdog.transpose().map_err(whole)?;
+        let key_file = raw.key_file.clone().unwrap_or_else(|| file.to_owned());
         let key = match (raw.key, raw.key_file) {
             (Some(key), None) => key,
             (None, Some(path)) => parse_key(&path, &read(&path, "key file")?)?,
@@ -203,6 +206,7 @@ impl Config {
         Ok(Config {
             node,
             key,
+            key_file,
             boot,
             epoch,
             interval,

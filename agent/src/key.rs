@@ -70,6 +70,17 @@ impl fmt::Debug for Key {
     }
 }
 
+/// A warning if every user of the machine has access to this file, which holds a secret.
+pub fn exposure(file: &std::path::Path) -> Option<String> {
+    let mode = std::os::unix::fs::MetadataExt::mode(&file.metadata().ok()?) & 0o777;
+    let file = file.display();
+    (mode & 0o006 != 0).then(|| {
+        format!(
+            "{file} holds a secret, but its mode {mode:04o} gives all users access; run `chmod o= {file}`"
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -58,7 +58,14 @@ fn main() -> ExitCode {
 }
 
 fn read(file: &Path) -> Result<Config, Box<dyn Error>> {
-    Ok(Config::read(file)?)
+    let config = Config::read(file)?;
+    if let Some(warning) = ha_agent::key::exposure(&config.key_file) {
+        // The service's own user must be able to read the configuration.
+        let inline =
+            if config.key_file == file { ", or under systemd move the key to a key_file" } else { "" };
+        say(format_args!("warning: {warning}{inline}"));
+    }
+    Ok(config)
 }
 
 fn check(file: &Path) -> Result<(), Box<dyn Error>> {

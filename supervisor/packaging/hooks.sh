@@ -25,6 +25,10 @@ before_removal() {
     fi
     if has_systemd; then systemctl stop "$unit"; fi
     systemctl disable "$unit"
+    if [ "$package" = ha-supervisor ]; then
+        if has_systemd; then systemctl stop ha-backup.timer; fi
+        systemctl disable ha-backup.timer
+    fi
 }
 
 after_removal() {

@@ -6,6 +6,7 @@
 
 use nix::time::{ClockId, clock_gettime};
 use policies::{Mono, Now, Wall};
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 /// CLOCK_BOOTTIME in milliseconds.
@@ -23,8 +24,24 @@ pub fn mono() -> Mono {
     }
 }
 
-/// The wall clock in milliseconds since 1970; 0 if it is set to a time before that.
+/// The cluster's time less [`mono`]; 0 in a process that is no member.
+static OFFSET: AtomicI64 = AtomicI64::new(0);
+
+/// From here on [`wall`] is the cluster's time, whatever this machine's wall clock does.
+pub(crate) fn follow(offset: i64) {
+    OFFSET.store(offset, Relaxed);
+}
+
+/// The time of day in milliseconds since 1970: the cluster's in a member, otherwise this machine's.
 pub fn wall() -> Wall {
+    match OFFSET.load(Relaxed) {
+        0 => system(),
+        offset => Wall(mono().0.saturating_add_signed(offset)),
+    }
+}
+
+/// This machine's wall clock, by which TLS judges certificates; 0 if it is set to a time before 1970.
+pub fn system() -> Wall {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Wall(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
 }

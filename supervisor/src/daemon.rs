@@ -48,6 +48,12 @@ pub enum DaemonError {
     Ingest(#[source] IngestError),
     #[error("cannot listen on {address} for {what}")]
     Listen { address: SocketAddr, what: &'static str, source: std::io::Error },
+    #[error(
+        "{key} is {configured}, but the cluster knows {me} at {known}, where it cannot be reached. Put {known} back (behind NAT, \
+         set the matching `_listen` key too). To move a member, run `hactl member remove {n}` and join it under a new id",
+        n = me.0
+    )]
+    Moved { me: policies::MemberId, key: &'static str, configured: String, known: String },
     /// It ran, and could not go on.
     #[error("this member stopped after a fatal error")]
     Stopped(#[source] Stopped),
@@ -82,6 +88,10 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         None => None,
     };
     let (store, events) = open_store(home, &config, &credentials).await?;
+    if let Err(moved) = check_addresses(&store, &config).await {
+        store.shutdown().await;
+        return Err(moved);
+    }
     let metrics = metrics.counting_after(store.read(|state| state.applied));
     tracing::info!(member = %config.me(), api = %serves, heartbeats = %hears, "member started");
 
@@ -100,6 +110,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     };
     let tls = credentials.api_server().map_err(DaemonError::Tls)?;
     let mut notices = JoinSet::new();
+    notices.spawn(crate::concerns::tend(store.clone()).map(Ok));
     notices.spawn(notices::run(home.clone(), state.clone(), certificates.into()));
     let lock = api::WriteLock::default();
     let joins = api::reply_to_joins(state.clone(), lock.clone(), joins);
@@ -153,6 +164,21 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         Err(error) => return ended.and(Err(Stopped::Task(error))).map_err(DaemonError::Stopped),
     }
     ended.map_err(DaemonError::Stopped)
+}
+
+/// A member that the others cannot reach can still be elected, and would send every client to its old address.
+async fn check_addresses(store: &Store, config: &Config) -> Result<(), DaemonError> {
+    let (me, members) = (config.me(), store.members());
+    let Some(own) = members.iter().find(|it| it.id == me && members.len() > 1) else { return Ok(()) };
+    for (key, configured, known) in [
+        ("member.member_addr", &config.member.member_addr, &own.address),
+        ("member.api_addr", &config.member.api_addr, &own.api),
+    ] {
+        if configured != known && crate::recovery::answers(known).await == Some(false) {
+            return Err(DaemonError::Moved { me, key, configured: configured.clone(), known: known.clone() });
+        }
+    }
+    Ok(())
 }
 
 async fn listen(address: SocketAddr, what: &'static str) -> Result<TcpListener, DaemonError> {

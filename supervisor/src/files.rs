@@ -116,6 +116,10 @@ pub fn read_text(path: &Path) -> Result<String, FileError> {
 }
 
 pub fn read_text_of(path: &Path, bytes_max: u64) -> Result<String, FileError> {
+    String::from_utf8(read_of(path, bytes_max)?).map_err(|_| FileError::NotText { path: path.to_owned() })
+}
+
+pub fn read_of(path: &Path, bytes_max: u64) -> Result<Vec<u8>, FileError> {
     let file = File::open(path).map_err(|source| io_error("open", path, source))?;
     let mut content = Vec::new();
     let read = file.take(bytes_max + 1).read_to_end(&mut content);
@@ -123,7 +127,7 @@ pub fn read_text_of(path: &Path, bytes_max: u64) -> Result<String, FileError> {
     if content.len() as u64 > bytes_max {
         return Err(FileError::TooLarge { path: path.to_owned(), bytes_max });
     }
-    String::from_utf8(content).map_err(|_| FileError::NotText { path: path.to_owned() })
+    Ok(content)
 }
 
 fn write_new(path: &Path, content: &[u8], access: Access) -> io::Result<()> {

@@ -127,12 +127,25 @@ pub fn init(
     let mut cluster_id = [0; 16];
     rand::rngs::OsRng.try_fill_bytes(&mut cluster_id).map_err(InitError::Random)?;
     let cluster = Cluster { name: cluster.to_owned(), id: hex(&cluster_id) };
+    let config = first_member(home, id, &cluster, addrs, &Seal::draw_key().map_err(InitError::Seal)?, now)?;
+    write_all(&[(home.founding(), "", Access::Member)])?;
+    Ok(config)
+}
+
+/// Writes the files of a member with a new CA, and no store.
+pub(crate) fn first_member(
+    home: &Home,
+    id: MemberId,
+    cluster: &Cluster,
+    addrs: Addresses,
+    seal_key: &str,
+    now: Timestamp,
+) -> Result<Config, InitError> {
     let member = addrs.into_member(id);
-    let (text, config) = configuration(home, &cluster, &member)?;
+    let (text, config) = configuration(home, cluster, &member)?;
     let ca = pki::make_ca(&cluster.name, now).map_err(InitError::Pki)?;
     let cert = issue(&ca, &member, now)?;
     let admin = pki::make_operator(&ca, "admin", now).map_err(InitError::Pki)?;
-    let seal_key = Seal::draw_key().map_err(InitError::Seal)?;
     let context = Context {
         endpoints: vec![format!("https://{}", member.api_addr)],
         ca: "ca.pem".into(),
@@ -147,9 +160,8 @@ pub fn init(
         (home.admin_key(), &admin.key, Access::Member),
         (home.admin_cert(), &admin.cert, Access::Public),
         (home.hactl(), &context_text(&context)?, Access::Public),
-        (home.founding(), "", Access::Member),
     ])?;
-    write_member(home, &ca.cert, &cert, &seal_key, &text, false)?;
+    write_member(home, &ca.cert, &cert, seal_key, &text, false)?;
     Ok(config)
 }
 
@@ -263,7 +275,7 @@ fn issue(ca: &Issued, member: &Member, now: Timestamp) -> Result<Issued, InitErr
     pki::make_member(ca, MemberId(member.id), &addrs, now).map_err(InitError::Pki)
 }
 
-fn refuse_existing(home: &Home) -> Result<(), InitError> {
+pub(crate) fn refuse_existing(home: &Home) -> Result<(), InitError> {
     let ours =
         [home.config(), home.ca_cert(), home.ca_key(), home.member_key(), home.seal_key(), home.store()];
     match ours.into_iter().find(|path| path.exists()) {

@@ -78,7 +78,7 @@ async fn watch(
         }
         let is_leaderless = members.contains(&store.me()) && store.leader().is_none();
         let mut changes =
-            own.changes(problems::of_member(store.me(), is_leaderless, certificates, now.wall), now);
+            own.changes(problems::of_member(store.me(), is_leaderless, certificates, clock::system()), now);
         if view.leads.is_some() {
             if covered_at.elapsed() >= COVERAGE_EVERY {
                 (uncovered, covered_at) = (find_uncovered(member).await?, Instant::now());

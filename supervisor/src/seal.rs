@@ -90,6 +90,7 @@ impl fmt::Display for Secret<'_> {
 #[derive(Clone)]
 pub struct Seal {
     cipher: XChaCha20Poly1305,
+    pub(crate) backups: XChaCha20Poly1305,
     join_key: Key,
     cluster_id: String,
 }
@@ -122,7 +123,9 @@ impl Seal {
     pub fn new(key: &[u8], cluster_id: &str) -> Option<Seal> {
         let cipher = XChaCha20Poly1305::new_from_slice(key).ok()?;
         let join_key = Key::new(blake3::derive_key("ha-supervisor join codes version 1", key));
-        Some(Seal { cipher, join_key, cluster_id: cluster_id.to_owned() })
+        let backup_key = Zeroizing::new(blake3::derive_key("ha-supervisor backups version 1", key));
+        let backups = XChaCha20Poly1305::new_from_slice(backup_key.as_ref()).ok()?;
+        Some(Seal { cipher, backups, join_key, cluster_id: cluster_id.to_owned() })
     }
 
     /// Draws a key, as the text of a key file.

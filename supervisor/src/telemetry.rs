@@ -7,7 +7,8 @@ use crate::config::{Log, LogFormat};
 use std::io::IsTerminal;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
@@ -34,8 +35,12 @@ pub fn start(log: &Log) -> Result<(), TelemetryError> {
     let filter = filter(from, &text)?;
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     match log.format {
-        LogFormat::Text if is_journal() => lines.with_ansi(false).event_format(Journal).finish().try_init(),
-        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).finish().try_init(),
+        LogFormat::Text if is_journal() => {
+            lines.fmt_fields(Printable).with_ansi(false).event_format(Journal).finish().try_init()
+        }
+        LogFormat::Text => {
+            lines.fmt_fields(Printable).with_ansi(std::io::stderr().is_terminal()).finish().try_init()
+        }
         LogFormat::Json => lines.json().flatten_event(true).finish().try_init(),
     }
     .map_err(TelemetryError::Twice)
@@ -45,6 +50,17 @@ pub fn start(log: &Log) -> Result<(), TelemetryError> {
 fn is_journal() -> bool {
     let stream = nix::sys::stat::fstat(std::io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
     stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
+}
+
+/// Messages and fields quote devices and clients, which must not forge a line or steer the reader's terminal.
+struct Printable;
+
+impl<'w> FormatFields<'w> for Printable {
+    fn format_fields<R: RecordFields>(&self, mut line: Writer<'w>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        line.write_str(&policies::text::printable(&text))
+    }
 }
 
 /// Lines without a time, which the journal adds, and with the priority prefix of sd-daemon(3), for `journalctl -p`.
@@ -80,6 +96,19 @@ pub fn filter(from: &'static str, text: &str) -> Result<EnvFilter, TelemetryErro
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_event_is_one_line_whatever_it_quotes() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lines = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).with_ansi(false);
+        let theirs = "x\n<3>forged\x1b[2J";
+        tracing::subscriber::with_default(
+            lines.fmt_fields(Printable).finish(),
+            || tracing::warn!(%theirs, "{theirs}"),
+        );
+        let log = std::fs::read_to_string(file.path()).unwrap();
+        assert!(log.matches("forged").count() == 2 && !log.trim_end().contains(char::is_control), "{log:?}");
+    }
 
     #[test]
     fn filters_are_checked_and_the_error_says_where_they_came_from() {

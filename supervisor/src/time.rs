@@ -22,6 +22,12 @@ pub fn local(at: Wall, zone: &TimeZone) -> String {
     at.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S").to_string()
 }
 
+/// A deadline, with its zone: `2026-11-23 06:20:07 CET (in 2h)`.
+pub fn deadline(at: Wall, now: Wall, zone: &TimeZone) -> String {
+    let name = timestamp(at).map(|at| at.to_zoned(zone.clone()).strftime("%Z").to_string());
+    format!("{} {} ({})", local(at, zone), name.unwrap_or_default(), ago(at, now))
+}
+
 /// Local time of day with milliseconds, for time lines: `06:20:07.123`.
 pub fn clock(at: Wall, zone: &TimeZone) -> String {
     let Some(at) = timestamp(at) else {

@@ -4,13 +4,15 @@ mod instance;
 mod inventory;
 mod node;
 mod openstack;
+mod order;
 mod policy;
 mod tenant;
 
-pub(crate) use instance::InstanceVerb;
+pub(crate) use instance::{InstanceVerb, Start};
 pub(crate) use inventory::{Export, Import, NodeSet, Writing};
 pub(crate) use node::{NodeAdd, NodeDelete, NodeRelease, OnOff, PowerVerb};
 pub(crate) use openstack::OpenstackVerb;
+pub(crate) use order::OrderVerb;
 pub(crate) use policy::PolicyVerb;
 pub(crate) use tenant::AsTenant;
 
@@ -162,6 +164,27 @@ pub(crate) enum Verb {
     /// List, approve or cancel failovers.
     #[command(subcommand)]
     Failover(FailoverVerb),
+    /// List or cancel orders that have not begun.
+    #[command(subcommand)]
+    Order(OrderVerb),
+    /// Save the inventory, policies and placements in an encrypted file.
+    ///
+    /// `ha-supervisord restore` needs the file and a copy of the members' seal.key. Keep that copy elsewhere.
+    #[command(
+        after_help = "Example:\n  hactl backup prod.backup\n  hactl backup /var/lib/ha-backup --keep 30"
+    )]
+    Backup {
+        /// A file, or a directory in which to create one with the time in its name.
+        path: PathBuf,
+        /// In a directory, delete all but this many backups.
+        #[arg(long, value_name = "COUNT")]
+        keep: Option<std::num::NonZeroUsize>,
+    },
+    /// Compare the cluster's records with power, heartbeats and volumes.
+    ///
+    /// Run it after a restore or recovery, before you arm the cluster. Exits with 1 if anything differs.
+    #[command(after_help = "Example:\n  hactl verify")]
+    Verify,
     /// List recent actions on BMCs, storage, switches and clouds, newest first.
     #[command(after_help = "Example:\n  hactl operations --watch\n  hactl operations --limit 200 -o wide")]
     Operations {
@@ -217,6 +240,9 @@ pub(crate) enum Verb {
         /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
+        /// After a restore or recovery, arm although `hactl verify` finds differences. This is logged.
+        #[arg(long)]
+        force: bool,
     },
     /// Turn automatic failover off; running failovers continue.
     #[command(
@@ -582,6 +608,9 @@ pub(crate) enum MemberVerb {
         id: u64,
         #[command(flatten)]
         wait: Wait,
+        /// Proceed even if most remaining voters receive no heartbeats from a node.
+        #[arg(long)]
+        force: bool,
     },
     /// Transfer leadership to another voter.
     #[command(after_help = "Example:\n  hactl member transfer 2 --wait=30s")]

@@ -10,8 +10,8 @@ use supervisor::api::Reason;
 const NAMED_MAX: usize = 5;
 
 impl Session {
-    pub(crate) async fn arm(&self, reason: String) -> Done {
-        self.commit("/v1/arm", &Reason { reason }).await?;
+    pub(crate) async fn arm(&self, reason: String, force: bool) -> Done {
+        self.commit(if force { "/v1/arm?force=true" } else { "/v1/arm" }, &Reason { reason }).await?;
         Told::default().tell(match self.client.get("/v1/coverage").await {
             Ok(coverage) => warnings(&coverage),
             Err(error) => {

@@ -146,7 +146,8 @@ fn does_it_anyway(problem: &Problem) -> Result<bool, Failure> {
 }
 
 pub(crate) fn ask(question: &str) -> Result<String, Failure> {
-    write!(std::io::stderr(), "{question}").map_err(|error| Failure::local("ask", &error))?;
+    write!(std::io::stderr(), "{}", crate::render::harmless(question))
+        .map_err(|error| Failure::local("ask", &error))?;
     let mut line = String::new();
     let read = std::io::stdin().lock().take(ANSWER_BYTES_MAX).read_line(&mut line);
     read.map_err(|error| Failure::local("read the answer", &error))?;

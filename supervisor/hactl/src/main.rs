@@ -6,6 +6,7 @@
 mod archive;
 mod args;
 mod arm;
+mod backup;
 mod bundle;
 mod clouds_yaml;
 mod complete;
@@ -22,6 +23,7 @@ mod member;
 mod node_add;
 mod node_check;
 mod openstack;
+mod orders;
 mod output;
 mod policy;
 mod progress;
@@ -32,6 +34,7 @@ mod run;
 mod schema;
 mod spare;
 mod stale;
+mod start;
 mod still;
 #[cfg(test)]
 #[path = "../../src/story.rs"]
@@ -84,7 +87,7 @@ fn ended(done: Result<ExitCode, Failure>) -> ExitCode {
         Err(failure) => {
             let code = failure.exit_code();
             // If even standard error is gone, nobody is left to tell; the exit code still says it.
-            writeln!(std::io::stderr(), "{failure}").map_or(code, |()| code)
+            writeln!(std::io::stderr(), "{}", render::harmless(&failure.to_string())).map_or(code, |()| code)
         }
     }
 }

@@ -47,7 +47,7 @@ impl Printer {
 
     pub(crate) fn print<A: Serialize>(&self, answer: &A, screen: impl Fn(&A) -> String) -> Done {
         let text = match self.output {
-            Output::Table | Output::Wide => screen(answer),
+            Output::Table | Output::Wide => render::harmless(&screen(answer)),
             Output::Json => {
                 let json = serde_json::to_string_pretty(answer);
                 json.map_err(|error| Failure::local("write JSON", &error))? + "\n"
@@ -63,8 +63,17 @@ impl Printer {
         answer: &A,
         screen: impl Fn(&A) -> String,
     ) -> Result<Reader, Failure> {
+        self.print_after("", answer, screen)
+    }
+
+    fn print_after<A: Serialize>(
+        &self,
+        clear: &str,
+        answer: &A,
+        screen: impl Fn(&A) -> String,
+    ) -> Result<Reader, Failure> {
         let text = match self.output {
-            Output::Table | Output::Wide => screen(answer),
+            Output::Table | Output::Wide => format!("{clear}{}", render::harmless(&screen(answer))),
             Output::Json => {
                 serde_json::to_string(answer).map_err(|error| Failure::local("write JSON", &error))? + "\n"
             }
@@ -90,7 +99,7 @@ impl Printer {
         let now = self.screen();
         let clear = if self.repaints() { CLEAR } else { "" };
         let at = time::local(now.now, &now.zone);
-        self.print_one(answer, |answer| format!("{clear}{at}\n{}\n", screen(answer, &now)))
+        self.print_after(clear, answer, |answer| format!("{at}\n{}\n", screen(answer, &now)))
     }
 
     pub(crate) fn print_event(&self, event: &Event) -> Result<Reader, Failure> {

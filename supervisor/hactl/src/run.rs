@@ -25,7 +25,7 @@ use supervisor::api::answers::{
     NodeLine, NodePower,
 };
 use supervisor::api::explain::Explanation;
-use supervisor::api::{Code, Draining, Limited, NewMember, Powering, Reason, Switch, Transfer};
+use supervisor::api::{Adopting, Code, Draining, Limited, NewMember, Powering, Reason, Switch, Transfer};
 use supervisor::client::{Client, ClientError};
 use supervisor::{clock, document, files};
 
@@ -205,8 +205,14 @@ impl Session {
                 self.confirm_node(&node, yes, warning).await?;
                 self.order(&format!("/v1/nodes/{}/confirm-off", segment(&node)), &Reason { reason }).await
             }
-            Verb::Arm { reason } => self.arm(reason).await,
-            Verb::Disarm { reason, until } => self.order("/v1/disarm", &Limited { reason, until }).await,
+            Verb::Order(verb) => self.orders(verb).await,
+            Verb::Backup { path, keep } => self.back_up(&path, keep).await,
+            Verb::Verify => self.verify().await,
+            Verb::Arm { reason, force } => self.arm(reason, force).await,
+            Verb::Disarm { reason, until } => {
+                self.order("/v1/disarm", &Limited { reason, until }).await?;
+                self.tell_end("the cluster re-arms", until)
+            }
             Verb::Member(verb) => self.member(verb).await,
             Verb::Policy(verb) => self.policy(verb).await,
             Verb::Events { follow, about, since, limit } => self.events(follow, about, since, limit).await,
@@ -252,7 +258,8 @@ impl Session {
                     OnOff::On => true,
                     OnOff::Off => false,
                 };
-                self.switch(&path(&name, "maintenance"), &Switch { on, reason, until }, force.force).await
+                self.switch(&path(&name, "maintenance"), &Switch { on, reason, until }, force.force).await?;
+                self.tell_end("maintenance ends", until.filter(|_| on))
             }
             NodeVerb::Drain { name, reason, shutdown, yes, force, wait } => {
                 self.confirm_node(&name, yes, "It will be shut down, then fenced").await?;
@@ -317,6 +324,12 @@ impl Session {
         self.wait_for_hand(wait.wait, order, &name).await
     }
 
+    /// Says how `--until` was understood.
+    fn tell_end(&self, what: &str, until: Option<policies::Wall>) -> Done {
+        let line = until.map(|until| format!("{what} at {}", self.printer.screen().deadline(until)));
+        crate::wait::Told::default().tell(Vec::from_iter(line)).map(|()| ExitCode::SUCCESS)
+    }
+
     async fn switch(&self, path: &str, switch: &Switch, force: bool) -> Done {
         let committed: Committed = self.order_gated(Method::POST, path, switch, force).await?;
         self.print(&committed, render::committed)
@@ -352,6 +365,11 @@ impl Session {
                 let path = format!("/v1/instances/{}/evacuate", segment(&name));
                 let order = self.commit(&path, &Reason { reason }).await?;
                 self.wait_for_evacuation(wait.wait, order, &name).await
+            }
+            InstanceVerb::Start(start) => self.start(start).await,
+            InstanceVerb::Adopt { name, node, reason } => {
+                self.order(&format!("/v1/instances/{}/adopt", segment(&name)), &Adopting { node, reason })
+                    .await
             }
             InstanceVerb::Backup { name, reason, wait } => {
                 let path = format!("/v1/instances/{}/backup", segment(&name));
@@ -431,8 +449,8 @@ impl Session {
                 let new = NewMember { id: MemberId(id), member_addr, api_addr };
                 self.add_member(&new, learner, wait.wait).await
             }
-            MemberVerb::Remove { id, wait } => {
-                let path = format!("/v1/members/{id}");
+            MemberVerb::Remove { id, wait, force } => {
+                let path = format!("/v1/members/{id}{}", if force { "?force=true" } else { "" });
                 let committed: Committed = self.client.order(Method::DELETE, &path, &()).await?;
                 self.print(&committed, render::committed)?;
                 self.wait_for_removal(wait.wait, MemberId(id)).await

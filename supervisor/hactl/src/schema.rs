@@ -24,6 +24,7 @@ const DESCRIBED: Prints = Own("`Described`; with `--dry-run`, `DryRun`");
 const VERBS: &[(&str, Prints)] = &[
     ("apply", DESCRIBED),
     ("arm", COMMITTED),
+    ("backup", Text("one line of text")),
     ("completion", Text("a shell script")),
     ("confirm-off", Answer("post", "/v1/nodes/{name}/confirm-off")),
     (
@@ -54,11 +55,13 @@ const VERBS: &[(&str, Prints)] = &[
     ("failover show", Answer("get", "/v1/failovers/{id}")),
     ("fence", Answer("post", "/v1/nodes/{name}/fence")),
     ("import", DESCRIBED),
+    ("instance adopt", COMMITTED),
     ("instance backup", Answer("post", "/v1/instances/{name}/backup")),
     ("instance delete", Answer("delete", "/v1/instances/{name}")),
     ("instance evacuate", Answer("post", "/v1/instances/{name}/evacuate")),
     ("instance list", Answer("get", "/v1/instances")),
     ("instance show", Answer("get", "/v1/instances/{name}")),
+    ("instance start", Text("its progress")),
     ("man", Text("nothing; it writes files")),
     ("member add", Answer("post", "/v1/members")),
     ("member list", Answer("get", "/v1/members")),
@@ -88,6 +91,8 @@ const VERBS: &[(&str, Prints)] = &[
         Own("`ProviderInventory`; with `--apply`, `Described`; with `--document`, TOML for `hactl apply`"),
     ),
     ("operations", Answer("get", "/v1/operations")),
+    ("order cancel", COMMITTED),
+    ("order list", Answer("get", "/v1/orders")),
     ("policy delete", Answer("delete", "/v1/policies/{name}")),
     ("policy edit", Answer("put", "/v1/policies/{name}")),
     ("policy effective", Answer("get", "/v1/instances/{name}/policy")),
@@ -122,6 +127,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("spare release", Answer("post", "/v1/nodes/{name}/release")),
     ("spare remove", Answer("delete", "/v1/nodes/{name}")),
     ("status", Answer("get", "/v1/status")),
+    ("verify", Answer("get", "/v1/verify")),
     ("watch", Text("a full-screen view")),
 ];
 

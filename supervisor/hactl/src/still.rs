@@ -10,7 +10,7 @@ use supervisor::api::answers::{
     PolicyDetail, Status,
 };
 use supervisor::api::explain::Explanation;
-use supervisor::api::{OperationLine, PolicyVersion, ProviderLine, SpareLine};
+use supervisor::api::{OperationLine, OrderLine, PolicyVersion, ProviderLine, SpareLine};
 
 /// An answer that can be compared with a later one.
 pub(crate) trait Still: Clone + PartialEq {
@@ -93,6 +93,7 @@ macro_rules! still_already {
 
 still_already!(
     OperationLine,
+    OrderLine,
     NodeLine,
     InstanceLine,
     FailoverLine,

@@ -34,7 +34,7 @@ impl Told {
         for line in lines {
             self.last.clone_from(&line);
             if self.lines.insert(line) {
-                let said = writeln!(std::io::stderr(), "{}", self.last);
+                let said = writeln!(std::io::stderr(), "{}", crate::render::harmless(&self.last));
                 said.map_err(|error| Failure::local("write to standard error", &error))?;
             }
         }

@@ -169,7 +169,7 @@ const REASON_BYTES_MAX: usize = 1000;
 pub(super) fn checked(reason: &str) -> Result<String, Problem> {
     let reason = reason.trim();
     match reason.len() {
-        1..=REASON_BYTES_MAX => Ok(reason.to_owned()),
+        1..=REASON_BYTES_MAX => Ok(policies::text::printable(reason)),
         _ => Err(Problem::bad_request(
             format!("key reason: must be 1 to {REASON_BYTES_MAX} bytes long; nothing was changed"),
             "give a short reason for the event log",
@@ -335,9 +335,10 @@ pub(super) async fn delete_provider(
     order.propose(|reason| Command::Delete { what, reason }).await
 }
 
-/// Turns automatic failover on.
-#[utoipa::path(post, path = "/v1/arm", request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
-pub(super) async fn arm(order: Order) -> Result<Json<Committed>, Problem> {
+/// Turns automatic failover on. After a restore or recovery it is refused while `/v1/verify` finds differences, unless forced.
+#[utoipa::path(post, path = "/v1/arm", params(Force), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(super) async fn arm(Query(force): Query<Force>, order: Order) -> Result<Json<Committed>, Problem> {
+    super::verify::before_arming(&order.state, &order.caller, force).await?;
     order.propose(|reason| Command::Arm { reason }).await
 }
 
@@ -372,6 +373,7 @@ mod tests {
     fn a_reason_is_needed() {
         assert_eq!(checked("  dead disk "), Ok("dead disk".to_owned()));
         assert!(checked("   ").is_err());
+        assert_eq!(checked("a\nb\x1b[2J"), Ok(r"a\nb\u{1b}[2J".to_owned()));
         assert!(checked(&"x".repeat(REASON_BYTES_MAX + 1)).is_err());
     }
 

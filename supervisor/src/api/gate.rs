@@ -24,7 +24,7 @@ const GAPS_NAMED_MAX: usize = 5;
 pub(super) struct Force {
     /// If true, proceeds even if an instance or a failure domain loses its protection.
     #[serde(default)]
-    force: bool,
+    pub(super) force: bool,
 }
 
 /// Proposes an order if it takes no cover away, or by force.

@@ -2,17 +2,21 @@
 //!
 //! What it never does: wait long for a new member. `hactl member add` asks again.
 
-use super::answers::{Committed, MemberLine, Members};
+use super::answers::{Attention, Committed, MemberLine, Members};
 use super::change::{Body, propose};
-use super::read::parse;
+use super::facts::Facts;
+use super::gate::Force;
+use super::read::{facts, parse};
 use super::{ApiState, Code, Problem};
 use crate::auth::Caller;
 use crate::config::host_port;
-use axum::extract::{Path, Query, State};
+use crate::metrics::health::expected_agents;
+use axum::extract::{Path, Query, Request, State};
 use axum::{Extension, Json};
-use policies::{Command, MemberId};
+use policies::{Command, MemberId, NodeId, Sight, first_of};
 use raft_store::Member;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 
 /// A member to be added.
@@ -71,6 +75,64 @@ pub(super) fn lines(state: &ApiState) -> Vec<MemberLine> {
     state.store.members().into_iter().map(line).collect()
 }
 
+/// A member's certificate is an operator's only while it is a member. Until then it can add itself, as `join --start` does.
+pub(super) fn admit(state: &ApiState, caller: Caller, request: &Request) -> Result<Caller, Problem> {
+    let Some(id) = caller.name.strip_prefix("member-").and_then(|id| id.parse().ok()).map(MemberId) else {
+        return Ok(caller);
+    };
+    // Only the leader is sure to know a new member, and every change passes it.
+    let is_unknown = state.store.is_leader() && state.store.members().iter().all(|member| member.id != id);
+    let why = match (state.store.is_removed(id), is_unknown && request.uri().path() != "/v1/members") {
+        (true, _) => "was removed from the cluster",
+        (false, true) => "is not a member of the cluster",
+        (false, false) => return Ok(caller),
+    };
+    let error = format!("{id} {why}, so its certificate is not accepted");
+    Err(Problem::new(Code::NotAllowed, error, "use hactl on a current member, or an operator's credentials"))
+}
+
+/// For each member, the instances' nodes that it has never heard while another member hears them.
+fn unheard(facts: Facts<'_>) -> BTreeMap<MemberId, Vec<&NodeId>> {
+    let mut unheard: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for node in expected_agents(facts.state) {
+        let sights = || facts.view.nodes.get(node).into_iter().flat_map(|it| &it.sights);
+        if sights().any(|(_, sight)| matches!(sight, Sight::Alive { .. })) {
+            for (member, _) in
+                sights().filter(|(_, sight)| matches!(sight, Sight::Silent { never: true, .. }))
+            {
+                unheard.entry(*member).or_default().push(node);
+            }
+        }
+    }
+    unheard
+}
+
+const TELL_AGENTS: &str =
+    "add the new members' heartbeat addresses to `members` in each agent.toml and restart the agents";
+
+fn some_of(nodes: &[&NodeId]) -> String {
+    first_of(nodes.iter().map(ToString::to_string), 3).join(", ")
+}
+
+/// What is wrong with members, for the status.
+pub(super) fn attention(state: &ApiState, facts: Facts<'_>) -> Vec<Attention> {
+    let concerns = state.store.concerns().into_iter().map(|(id, it)| (id, crate::concerns::words(id, &it)));
+    let deaf = unheard(facts).into_iter().map(|(id, nodes)| {
+        (id, (format!("has never received a heartbeat from {}", some_of(&nodes)), TELL_AGENTS.to_owned()))
+    });
+    let line = |(id, (what, next))| Attention { about: format!("member/{id}"), what, next: Some(next) };
+    concerns.chain(deaf).map(line).collect()
+}
+
+/// The nodes that no majority of these voters has ever heard, although they are heard.
+fn would_look_dead<'a>(facts: Facts<'a>, voters: &[MemberId]) -> Vec<&'a NodeId> {
+    let mut deaf: BTreeMap<&NodeId, usize> = BTreeMap::new();
+    for (_, nodes) in unheard(facts).into_iter().filter(|(id, _)| voters.contains(id)) {
+        nodes.into_iter().for_each(|node| *deaf.entry(node).or_default() += 1);
+    }
+    deaf.into_iter().filter(|(_, deaf)| deaf * 2 >= voters.len()).map(|(node, _)| node).collect()
+}
+
 /// Lists the members, as seen by the member that answers.
 #[utoipa::path(get, path = "/v1/members", responses((status = 200, body = Members)))]
 pub(super) async fn list(State(state): State<ApiState>) -> Json<Members> {
@@ -114,12 +176,13 @@ pub(super) async fn promote(
     note(&state, &caller, format!("{id} is now a voter")).await
 }
 
-/// Removes a member; its ID must not be reused.
-#[utoipa::path(delete, path = "/v1/members/{id}", params(("id" = u64, Path)), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+/// Removes a member; its ID must not be reused. Unless forced, it is refused if most remaining voters have never heard a node.
+#[utoipa::path(delete, path = "/v1/members/{id}", params(("id" = u64, Path), Force), responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn remove(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
+    Query(Force { force }): Query<Force>,
 ) -> Result<Json<Committed>, Problem> {
     let id = known(&state, &id)?;
     if id == state.config.me() {
@@ -129,6 +192,24 @@ pub(super) async fn remove(
             format!("{id} is the leader and cannot remove itself"),
             hint,
         ));
+    }
+    let mut voters = state.store.voters();
+    if voters.remove(&id) && !force {
+        let voters = Vec::from_iter(voters);
+        let nodes = facts(&state, &caller, |facts| some_of(&would_look_dead(facts, &voters)));
+        if !nodes.is_empty() {
+            let error =
+                format!("refused: no majority of the remaining voters receives heartbeats from {nodes}");
+            return Err(Problem::new(
+                Code::Rejected,
+                error,
+                format!("{TELL_AGENTS}, or override with --force"),
+            ));
+        }
+    }
+    // First, so that no crash leaves a removed member with a valid certificate.
+    if !state.store.read(|committed| committed.level.is_first()) {
+        drop(propose(&state, &caller, Command::Retire { member: id }).await?);
     }
     state.store.remove(id).await.map_err(|error| Problem::of_member(&error))?;
     note(&state, &caller, format!("removed {id}")).await
@@ -156,4 +237,24 @@ fn known(state: &ApiState, text: &str) -> Result<MemberId, Problem> {
 /// Raft's membership entries name no user, so a note records who requested the change.
 async fn note(state: &ApiState, caller: &Caller, text: String) -> Result<Json<Committed>, Problem> {
     propose(state, caller, Command::Note { text }).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::story::{calm, name};
+    use policies::{Epoch, Kernel, Millis, View, Wall};
+
+    #[test]
+    fn the_last_members_that_hear_a_node_are_needed() {
+        let (story, mut view, n1) = (calm(), View::default(), name::<NodeId>("n1"));
+        let alive = Sight::Alive { epoch: Epoch(1), write_stale: None, few_paths: None };
+        let never = Sight::Silent { lasting: Millis(9000), never: true, kernel: Kernel::Answers };
+        let sights = [(1, &alive), (2, &alive), (4, &never), (5, &never)];
+        view.nodes.entry(n1.clone()).or_default().sights =
+            sights.map(|(id, it)| (MemberId(id), it.clone())).into();
+        let facts = Facts { state: &story.state, view: &view, now: Wall(0) };
+        assert!(would_look_dead(facts, &[1, 2, 4].map(MemberId)).is_empty());
+        assert_eq!(would_look_dead(facts, &[1, 4, 5].map(MemberId)), [&n1]);
+    }
 }

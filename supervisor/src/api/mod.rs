@@ -5,6 +5,7 @@
 //! stands behind without saying so.
 
 pub mod answers;
+mod backup;
 mod boot;
 mod change;
 pub mod compare;
@@ -23,6 +24,7 @@ mod join;
 mod members;
 mod openapi;
 mod operations;
+mod orders;
 pub mod overview;
 mod policy;
 mod power;
@@ -32,6 +34,7 @@ mod read;
 mod serve;
 mod spares;
 mod tenant;
+mod verify;
 
 pub use boot::boot_router;
 pub(crate) use change::read_json;
@@ -47,12 +50,14 @@ pub(crate) use join::reply_to_joins;
 pub use members::{NewMember, Transfer};
 pub use openapi::description;
 pub use operations::OperationLine;
+pub use orders::OrderLine;
 pub use policy::{Became, Deleting, EffectivePolicy, OtherPolicy, Policing, PolicyVersion};
 pub use power::Powering;
 pub use problem::{Code, Problem};
 pub use providers::ProviderLine;
 pub use serve::{Peer, serve};
 pub use spares::SpareLine;
+pub use verify::{Adopting, Comparison};
 
 use crate::auth::{Caller, Reach, Role, Tokens};
 use crate::clock;
@@ -175,6 +180,11 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/members/{id}", delete(members::remove))
         .route("/v1/members/{id}/promote", post(members::promote))
         .route("/v1/leader", post(members::transfer))
+        .route("/v1/orders", get(orders::list))
+        .route("/v1/orders/{kind}/{name}/cancel", post(orders::cancel))
+        .route("/v1/backup", get(backup::take))
+        .route("/v1/verify", get(verify::compare))
+        .route("/v1/instances/{name}/adopt", post(verify::adopt))
 }
 
 /// True in the extensions of a request that is answered from this member's own memory, whoever leads.
@@ -256,7 +266,7 @@ async fn authenticate(
 ) -> Response {
     let caller = match (request.headers_mut().remove(TENANT_TOKEN), peer.caller) {
         (Some(token), _) => tenant_caller(&state, &token, request.headers().get(TENANT_PROVIDER)).await,
-        (None, Some(caller)) => Ok(caller),
+        (None, Some(caller)) => members::admit(&state, caller, &request),
         (None, None) => token_caller(&state.tokens, &request),
     };
     let caller = match caller.and_then(|caller| may(caller, &request)) {
@@ -268,6 +278,7 @@ async fn authenticate(
             return problem.into_response();
         }
     };
+    peer.guest.recognise();
     request.extensions_mut().insert(caller);
     next.run(request).await
 }

@@ -74,6 +74,11 @@ use utoipa::OpenApi;
         members::promote,
         members::remove,
         members::transfer,
+        super::orders::list,
+        super::orders::cancel,
+        super::backup::take,
+        super::verify::compare,
+        super::verify::adopt,
         events::list,
         events::follow,
         flight::record

@@ -128,6 +128,8 @@ pub(super) async fn status(
             .attention()
             .into_iter()
             .chain(coverage.iter().flat_map(super::overview::last_resorts))
+            .chain(super::verify::attention(facts))
+            .chain(members::attention(&state, facts))
             .collect(),
         overview: Some(facts.overview(coverage.as_ref(), last_event_at)),
     })))

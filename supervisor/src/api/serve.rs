@@ -2,7 +2,7 @@
 //!
 //! Why it exists: `axum::serve` knows neither TLS nor limits. Here each connection has a place among
 //! `connections_max`, a time limit for its handshake and for each request's headers, and the name in its client
-//! certificate goes along with every request. What it never does: wait for one connection while another is ready.
+//! certificate goes along with every request. One that does not authenticate is closed, and at once if its place is needed. What it never does: wait for one connection while another is ready.
 
 use crate::auth::{Caller, caller_of_certificate};
 use crate::config::Api;
@@ -10,12 +10,13 @@ use axum::{Extension, Router};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
+use raft_store::{Guest, Places, Vacancy};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
@@ -25,7 +26,12 @@ pub struct Peer {
     /// Who the client certificate names, if there was one with a role.
     pub caller: Option<Caller>,
     pub address: SocketAddr,
+    pub(super) guest: Guest,
 }
+
+/// How long a connection has to authenticate while others wait for its place. Lower: a slow client with a token is cut off.
+/// Higher: an operator waits longer behind strangers.
+const STRANGER_TIME_MIN: Duration = Duration::from_secs(1);
 
 /// How long requests under way may take after the daemon was told to stop.
 const GOODBYE: Duration = Duration::from_secs(2);
@@ -39,11 +45,11 @@ pub async fn serve(
     mut stop: watch::Receiver<bool>,
 ) {
     let acceptor = tls.map(TlsAcceptor::from);
-    let places = Arc::new(Semaphore::new(limits.connections_max));
+    let mut places = Places::new(limits.connections_max, STRANGER_TIME_MIN);
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
-            accepted = accept(&listener, &places) => accepted,
+            accepted = accept(&listener, &mut places) => accepted,
             Some(ended) = connections.join_next() => {
                 report(ended);
                 continue;
@@ -52,10 +58,9 @@ pub async fn serve(
         };
         let Some((stream, address, place)) = accepted else { continue };
         let (acceptor, router, stop) = (acceptor.clone(), router.clone(), stop.clone());
-        connections.spawn(async move {
-            connection(stream, address, acceptor, limits, router, stop).await;
-            drop(place);
-        });
+        connections.spawn(places.seat(place, move |guest| {
+            connection(stream, Peer { caller: None, address, guest }, acceptor, limits, router, stop)
+        }));
     }
     let all_ended = async {
         while let Some(ended) = connections.join_next().await {
@@ -68,11 +73,8 @@ pub async fn serve(
 }
 
 /// The next connection, once there is a place for it; until then the kernel's queue holds it.
-async fn accept(
-    listener: &TcpListener,
-    places: &Arc<Semaphore>,
-) -> Option<(TcpStream, SocketAddr, tokio::sync::OwnedSemaphorePermit)> {
-    let place = places.clone().acquire_owned().await.ok()?;
+async fn accept(listener: &TcpListener, places: &mut Places) -> Option<(TcpStream, SocketAddr, Vacancy)> {
+    let place = places.vacancy().await?;
     match listener.accept().await {
         Ok((stream, address)) => Some((stream, address, place)),
         Err(error) => {
@@ -86,19 +88,18 @@ async fn accept(
 
 async fn connection(
     stream: TcpStream,
-    address: SocketAddr,
+    mut peer: Peer,
     acceptor: Option<TlsAcceptor>,
     limits: Api,
     router: Router,
     stop: watch::Receiver<bool>,
 ) {
-    let header_time = Duration::from_millis(limits.header_time_max.0);
+    let (address, header_time) = (peer.address, Duration::from_millis(limits.header_time_max.0));
     // Small answers must not wait for an acknowledgement (Nagle); that it cannot be set only costs time.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%address, %error, "cannot set TCP_NODELAY");
     }
     let Some(acceptor) = acceptor else {
-        let peer = Peer { caller: None, address };
         return requests(stream, peer, header_time, router, stop).await;
     };
     let handshake = acceptor.accept(stream).into_fallible();
@@ -111,7 +112,7 @@ async fn connection(
         Err(_) => return tracing::debug!(%address, "TLS handshake timed out"),
     };
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let peer = Peer { caller: certificate.and_then(caller_of_certificate), address };
+    peer.caller = certificate.and_then(caller_of_certificate);
     requests(stream, peer, header_time, router, stop).await;
 }
 
@@ -123,7 +124,13 @@ async fn requests(
     router: Router,
     mut stop: watch::Receiver<bool>,
 ) {
-    let address = peer.address;
+    let (address, guest) = (peer.address, peer.guest.clone());
+    let stays_a_stranger = async {
+        tokio::time::sleep(header_time).await;
+        if guest.is_known() {
+            std::future::pending::<()>().await;
+        }
+    };
     let service = TowerToHyperService::new(router.layer(Extension(peer)));
     let mut server = auto::Builder::new(TokioExecutor::new());
     server.http1().timer(TokioTimer::new()).header_read_timeout(header_time);
@@ -136,7 +143,7 @@ async fn requests(
     tokio::pin!(serving);
     let ended = tokio::select! {
         ended = serving.as_mut() => ended,
-        () = told(&mut stop) => {
+        () = async { tokio::select! { () = told(&mut stop) => {}, () = stays_a_stranger => {} } } => {
             serving.as_mut().graceful_shutdown();
             serving.await
         }

@@ -89,6 +89,11 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("DELETE", "/v1/members/{id}", Closed),
     ("POST", "/v1/members/{id}/promote", Closed),
     ("POST", "/v1/leader", Closed),
+    ("GET", "/v1/orders", Closed),
+    ("POST", "/v1/orders/{kind}/{name}/cancel", Closed),
+    ("GET", "/v1/backup", Closed),
+    ("GET", "/v1/verify", Closed),
+    ("POST", "/v1/instances/{name}/adopt", Closed),
 ];
 
 /// Whether this caller may use this route at all.

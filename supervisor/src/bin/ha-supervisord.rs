@@ -17,7 +17,7 @@ use supervisor::init::{self, Addresses};
 use supervisor::notices::{Notice, Status, webhook};
 use supervisor::seal::Seal;
 use supervisor::service::{self, SERVICE_DIR};
-use supervisor::{clock, daemon, files, inspect, telemetry, tls};
+use supervisor::{clock, daemon, files, inspect, recovery, telemetry, tls};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
@@ -76,6 +76,33 @@ enum Verb {
         /// Also start the systemd service and add this member to the cluster; it votes once it has caught up.
         #[arg(long)]
         start: bool,
+    },
+    /// Make this stopped member the only one of its cluster, after the quorum was lost for good.
+    ///
+    /// The cluster then only monitors until you have run `hactl verify` and armed it.
+    #[command(after_help = "Example:\n  systemctl stop ha-supervisord\n  ha-supervisord recover")]
+    Recover {
+        #[command(flatten)]
+        dir: Dir,
+        #[command(flatten)]
+        gone: Gone,
+    },
+    /// Create the first member of a cluster from a file of `hactl backup`, after all members were lost.
+    ///
+    /// The cluster then only monitors until you have run `hactl verify` and armed it.
+    #[command(after_help = "Example:\n  ha-supervisord restore prod.backup --key seal.key --host 10.0.0.1")]
+    Restore {
+        /// The backup.
+        file: PathBuf,
+        /// A copy of the old cluster's seal.key.
+        #[arg(long, value_name = "FILE")]
+        key: PathBuf,
+        #[command(flatten)]
+        dir: Dir,
+        #[command(flatten)]
+        addrs: Addrs,
+        #[command(flatten)]
+        gone: Gone,
     },
     /// Check a member's directory without starting anything.
     Check {
@@ -146,6 +173,31 @@ struct Dir {
 }
 
 #[derive(Args)]
+struct Gone {
+    /// Confirm without a prompt that these members are off and will never start again, e.g. 2,3.
+    #[arg(long, value_name = "IDS", value_delimiter = ',')]
+    gone: Vec<u64>,
+}
+
+impl Gone {
+    fn confirm(&self, member: &raft_store::Member) -> std::io::Result<bool> {
+        let (id, input) = (member.id.0, std::io::stdin());
+        if self.gone.contains(&id) || !input.is_terminal() {
+            return Ok(self.gone.contains(&id));
+        }
+        write!(
+            std::io::stderr(),
+            "Member {id} ({}) does not answer. If it is only cut off, two clusters will fence the same servers.\n\
+             Is it off for good? Type {id} to confirm: ",
+            member.address
+        )?;
+        let mut answer = String::new();
+        input.lock().take(100).read_line(&mut answer)?;
+        Ok(answer.trim() == id.to_string())
+    }
+}
+
+#[derive(Args)]
 struct Addrs {
     /// The member's IP address or name. Sets the three addresses below, with the ports 7101, 7201 and 7301.
     #[arg(long)]
@@ -201,6 +253,23 @@ fn carry_out(verb: Verb) -> Result<()> {
         }
         Verb::Invite { dir, id, addrs, out } => invite(&Home::new(dir.dir), MemberId(id), addrs.into(), out),
         Verb::Join { dir, bundle, start } => join(&new_home(dir, start)?, bundle.as_deref(), start),
+        Verb::Recover { dir, gone } => {
+            let home = Home::new(dir.dir);
+            let config = load(&home)?;
+            let events =
+                runtime()?.block_on(recovery::recover(&home, &config, &mut |it| gone.confirm(it)))?;
+            say(&after_recovery(&home, &config, &events))
+        }
+        Verb::Restore { file, key, dir, addrs, gone } => {
+            let (home, mut confirm) = (Home::new(dir.dir), |it: &raft_store::Member| gone.confirm(it));
+            let (config, events) =
+                runtime()?.block_on(recovery::restore(&home, (&file, &key), addrs.into(), &mut confirm))?;
+            say(&after_recovery(&home, &config, &events))?;
+            say(&format!(
+                "The cluster has a new CA: keep an offline copy of {}, and create operators' certificates and tokens again.\n",
+                home.ca_key().display()
+            ))
+        }
         Verb::Check { dir } => check(&Home::new(dir.dir)),
         Verb::Webhook { dir, verb } => manage_webhook(&Home::new(dir.dir), verb),
         Verb::Completion { shell } => {
@@ -415,6 +484,21 @@ fn after_init(home: &Home, config: &Config, started: bool) -> String {
         config.cluster.name,
         config.member.id,
         home.ca_key().display(),
+    )
+}
+
+fn after_recovery(home: &Home, config: &Config, events: &[policies::Event]) -> String {
+    let events: String = events.iter().map(|event| format!("{}\n", event.text)).collect();
+    let ca_key = match home.ca_key().exists() {
+        true => String::new(),
+        false => format!("`invite` needs the offline copy of ca.key in {}.\n", home.dir().display()),
+    };
+    format!(
+        "{events}Member {} is the only member of {}. Next:\n  {}\n  hactl verify\n  hactl arm --reason TEXT\n\
+         Then grow to 3 or 5 members under new ids, with `ha-supervisord invite`.\n{ca_key}",
+        config.member.id,
+        config.cluster.name,
+        start_command(home),
     )
 }
 

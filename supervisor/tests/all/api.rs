@@ -275,3 +275,23 @@ async fn a_member_gives_what_it_observed() {
     assert_eq!(code(&refused), Some(Code::BadRequest));
     daemon.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_strangers_make_room_for_an_operator() {
+    use tokio::io::AsyncReadExt;
+    let dir = tempfile::tempdir().unwrap();
+    let home = supervisor::config::Home::new(dir.path());
+    supervisor::init::init(&home, policies::MemberId(1), "test", addresses(), jiff::Timestamp::now())
+        .unwrap();
+    let config = std::fs::read_to_string(home.config()).unwrap();
+    std::fs::write(home.config(), config + "[api]\nconnections_max = 4\nheader_time_max = \"1h\"\n").unwrap();
+    let daemon = Daemon::start(home).await;
+    let mut strangers = vec![];
+    for _ in 0..4 {
+        strangers.push(tokio::net::TcpStream::connect(&daemon.config.member.api_addr).await.unwrap());
+    }
+    daemon.client().get::<serde_json::Value>("/v1/members").await.unwrap();
+    assert_eq!(strangers[0].read(&mut [0]).await.unwrap(), 0);
+    drop(strangers);
+    daemon.end().await;
+}

@@ -17,6 +17,7 @@ mod real {
     mod command_line;
     mod firmware;
     mod probes;
+    mod recovery;
 }
 
 #[path = "../../../openstack/tests/support/own_address.rs"]

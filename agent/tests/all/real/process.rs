@@ -277,6 +277,10 @@ fn a_bad_configuration_is_named_with_its_line_and_nothing_is_sent() {
     let tag = NodeTag::of("n1");
     let expected = format!("node n1 (tag {tag}), a heartbeat every 20ms over 3 paths to 5 addresses\n");
     assert_eq!(check(0).0, expected);
+    for (mode, warns) in [(0o644, true), (0o640, false)] {
+        fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(mode)).unwrap();
+        assert_eq!(check(0).1.contains("gives all users access"), warns);
+    }
     fs::write(&file, fs::read_to_string(&file).unwrap().replace("interval", "intervall")).unwrap();
     let (_, error) = check(1);
     assert!(error.contains("agent.toml:5: unknown field `intervall`"), "{error}");

@@ -1,7 +1,8 @@
 //! The verbs about instances.
 
 use super::{Force, Wait, Watch, Yes};
-use clap::Subcommand;
+use clap::{Args, Subcommand};
+use std::time::Duration;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum InstanceVerb {
@@ -30,6 +31,30 @@ pub(crate) enum InstanceVerb {
         yes: Yes,
         #[command(flatten)]
         wait: Wait,
+    },
+    /// Power on the nodes of instances that are off, e.g. after a power cut.
+    ///
+    /// Instances start in the order of their label `start-order` (a number; default 0), and each group waits for the one before.
+    /// Their nodes are in maintenance until they are up, so that none is failed over meanwhile.
+    #[command(
+        after_help = "Example:\n  hactl instance start --all --reason 'mains are back'\n  hactl instance start db web --reason 'PDU replaced' --dry-run"
+    )]
+    Start(Start),
+    /// After a restore or recovery, record that an instance runs on another node.
+    ///
+    /// Touches no server. The node on record becomes a cordoned spare.
+    #[command(
+        after_help = "Example:\n  hactl instance adopt web --node node-4 --reason 'logged in and saw it'"
+    )]
+    Adopt {
+        /// Instance name.
+        name: String,
+        /// The node that runs it.
+        #[arg(long)]
+        node: String,
+        /// How you know; recorded in the event log.
+        #[arg(long)]
+        reason: String,
     },
     /// Snapshot an instance's volumes while it runs.
     ///
@@ -65,4 +90,26 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         force: Force,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Start {
+    /// Instance names.
+    #[arg(required_unless_present = "all", conflicts_with = "all")]
+    pub(crate) name: Vec<String>,
+    /// Every instance whose node is off.
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Reason, recorded in the event log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    /// Pause between two nodes, to spare the power supply and the boot service.
+    #[arg(long, value_name = "TIME", value_parser = super::length, default_value = "2s")]
+    pub(crate) pause: Duration,
+    /// How long a group may take to come up; later groups are then not started.
+    #[arg(long, value_name = "TIME", value_parser = super::length, default_value = "10m")]
+    pub(crate) boot_time: Duration,
+    /// Print the order and change nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }

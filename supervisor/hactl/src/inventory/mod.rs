@@ -31,7 +31,12 @@ impl Session {
     pub(crate) async fn export(&self, Export { only, sealed }: Export) -> Done {
         let documents = self.exported(&only.join(","), sealed).await?;
         let toml = toml::to_string(&documents).map_err(|error| Failure::local("write TOML", &error))?;
-        self.print(&documents, |_| toml.clone())
+        // A document, not a screen: it must read back as it is.
+        if self.printer.is_for_people() {
+            crate::output::say(&toml)
+        } else {
+            self.print(&documents, |_| String::new())
+        }
     }
 
     pub(crate) async fn set_node(&self, NodeSet { name, changes, writing }: NodeSet) -> Done {

@@ -98,7 +98,7 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     sheet.line("Policy", or_dash(detail.policy.as_ref().map(ToString::to_string)));
     if let Some(order) = &record.maintenance {
         sheet.line("Maintenance", format!("{}: {}, {}", order.by, order.reason, screen.at(order.at)));
-        sheet.lines("Until", order.until.map(|until| screen.at(until)));
+        sheet.lines("Until", order.until.map(|until| screen.deadline(until)));
     }
     sheet.lines("Domains", pairs(&described.domains));
     sheet.lines("Labels", pairs(&described.labels));

@@ -24,13 +24,18 @@ pub(super) fn one_line(text: &str) -> String {
         |at| text.get(at..).is_some_and(|rest: &str| COLOURS.iter().any(|it| rest.starts_with(it)));
     let mut line = String::new();
     for (at, char) in text.char_indices() {
-        if char.is_control() && !is_colour(at) {
+        if policies::text::steers(char) && !is_colour(at) {
             line.extend(char.escape_default());
         } else {
             line.push(char);
         }
     }
     line
+}
+
+/// The same for a whole screen, as the last step before a terminal.
+pub(crate) fn harmless(text: &str) -> String {
+    text.split('\n').map(one_line).collect::<Vec<_>>().join("\n")
 }
 
 /// Breaks a line at spaces. A word that is too long stays whole, so that it can be copied.

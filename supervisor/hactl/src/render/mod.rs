@@ -11,6 +11,7 @@ mod inventory;
 mod layout;
 mod list;
 mod live;
+mod orders;
 mod replay;
 mod status;
 mod stock;
@@ -23,8 +24,10 @@ pub(crate) use detail::{
 pub(crate) use diff::{diff, import_columns, removed_keys};
 pub(crate) use fence::node_check;
 pub(crate) use inventory::{drift, import};
+pub(crate) use layout::harmless;
 pub(crate) use list::{contexts, failovers, instances, members, nodes, operations, policies};
 pub(crate) use live::{Live, live};
+pub(crate) use orders::{comparison, orders};
 pub(crate) use replay::{Replayed, replayed};
 pub(crate) use status::{stale_notice, status};
 pub(crate) use stock::{providers, spares};
@@ -71,6 +74,10 @@ impl Screen {
 
     fn at(&self, at: Wall) -> String {
         time::at(at, self.now, &self.zone)
+    }
+
+    pub(crate) fn deadline(&self, at: Wall) -> String {
+        time::deadline(at, self.now, &self.zone)
     }
 }
 

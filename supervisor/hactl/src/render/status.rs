@@ -170,7 +170,7 @@ fn armed(status: &Status, screen: &Screen) -> String {
         true => format!("{} ({by})", screen.tint(Tone::Good, "yes")),
         false => {
             let until =
-                order.until.map_or_else(String::new, |until| format!(", re-arms {}", screen.at(until)));
+                order.until.map_or_else(String::new, |until| format!(", re-arms {}", screen.deadline(until)));
             format!("{} ({by}{until})", screen.tint(Tone::Careful, "no, monitoring only"))
         }
     }

@@ -17,6 +17,7 @@ mod real {
     mod inventory;
     mod members;
     mod openstack;
+    mod orders;
     mod policy;
     mod stock;
     mod tenants;

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 const TEN_YEARS: i64 = 3652;
 
 /// Runs a shell script in which `ha` is the program and `.` the directory.
-async fn sh(dir: &Path, script: &str) -> Result<String, String> {
+pub(super) async fn sh(dir: &Path, script: &str) -> Result<String, String> {
     let script = format!("exec 2>&1; ha() {{ \"$0\" \"$@\"; }}; {script}");
     let mut shell = Command::new("sh");
     shell.current_dir(dir).args(["-ec", &script, env!("CARGO_BIN_EXE_ha-supervisord")]);
@@ -56,6 +56,14 @@ async fn check_judges_the_dates_of_certificates() {
     assert!(check(TEN_YEARS - 20).await.unwrap().contains("member.pem expires on"));
     assert!(check(TEN_YEARS + 5).await.unwrap_err().contains("member.pem expired on"));
     assert!(check(-5).await.unwrap().contains("check this machine's clock"));
+}
+
+#[tokio::test]
+async fn check_names_open_keys_and_an_address_that_the_certificate_lacks() {
+    let script = r#"chmod 644 seal.key; sed -i 's/^api_addr = .*/api_addr = "127.0.0.9:1"/' config.toml; ha check --dir ."#;
+    let said = sh(member_aged(0).path(), script).await.unwrap();
+    assert!(said.contains("chmod o= ./seal.key") && said.contains("not valid for 127.0.0.9"), "{said}");
+    assert!(!said.contains("ca.key") && !said.contains("good"), "{said}");
 }
 
 #[tokio::test]

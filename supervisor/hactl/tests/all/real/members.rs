@@ -71,3 +71,31 @@ async fn a_member_of_another_cluster_is_refused() {
     one.end().await;
     foreign.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_members_certificate_orders_only_while_it_is_a_member() {
+    let (dir, one) = one_member().await;
+    let raise = policies::Step::Raise { level: policies::Level::NEWEST };
+    let command = policies::Command::Lead { leader: policies::LeaderEpoch(0), step: raise };
+    one.store
+        .propose(policies::Proposal { at: policies::Wall(1), by: "test".into(), command })
+        .await
+        .unwrap()
+        .1
+        .unwrap();
+    let (file, addrs, home) = (dir.path().join("m2.bundle"), addresses(), Home::new(dir.path().join("m2")));
+    let add = ["member", "add", "2", "--learner", "--member-addr", &addrs.member, "--api-addr", &addrs.api];
+    init::invite(&one.home, MemberId(2), addrs.clone(), &file, jiff::Timestamp::now()).unwrap();
+    init::join(&home, &file).unwrap();
+    let as_two = |args: &[&str]| ended(hactl(&one, args).env("HACTL_CONFIG", home.hactl()));
+    let disarm = ["disarm", "--reason", "test"];
+    assert!(as_two(&disarm).2.contains("m2 is not a member"));
+    assert_eq!(as_two(&add).0, 0);
+    assert_eq!(as_two(&disarm).0, 0);
+    assert_eq!(run(&one, &["member", "remove", "2"]).0, 0);
+    for args in [&disarm[..], &add, &["events"]] {
+        let (code, _, told) = as_two(args);
+        assert!(code == 6 && told.contains("m2 was removed"), "{args:?}: {code} {told}");
+    }
+    one.end().await;
+}

@@ -1,0 +1,186 @@
+//! `hactl instance start`: powers on the nodes of instances that are off, group by group.
+//!
+//! Every step is an ordinary order. Maintenance keeps a node that waits for its turn from being failed over, and expires by
+//! itself if this program is interrupted. Repeating the command goes on where it stopped.
+
+use crate::args::Start;
+use crate::inventory::with_upgrade_hint;
+use crate::output::say;
+use crate::run::{Done, Failure, Session};
+use crate::wait::Told;
+use policies::{InstanceId, NodeId, NodeState, Sight, Verdict, Wall};
+use reqwest::Method;
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::Duration;
+use supervisor::api::answers::{Committed, InstanceLine, NodeDetail, NodeLine};
+use supervisor::api::{Comparison, Powering, Switch};
+use supervisor::client::ClientError;
+use supervisor::clock;
+
+const ORDER_LABEL: &str = "start-order";
+/// Begins the reason of our maintenance, which tells it from an operator's.
+const MARK: &str = "starting: ";
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Debug)]
+struct Dark {
+    instance: InstanceId,
+    node: NodeId,
+    /// False for one that an earlier run has powered on.
+    is_off: bool,
+}
+
+fn rank(instance: &InstanceLine) -> Result<i64, Failure> {
+    instance.labels.get(ORDER_LABEL).map_or(Ok(0), |text| {
+        text.parse().map_err(|_| {
+            Failure::Usage(format!(
+                "label {ORDER_LABEL} of {} is {text:?}; make it a whole number",
+                instance.name
+            ))
+        })
+    })
+}
+
+impl Session {
+    pub(crate) async fn start(&self, start: Start) -> Done {
+        let records: Comparison = self.client.get("/v1/verify").await.map_err(with_upgrade_hint)?;
+        if records.unverified.is_some() {
+            let why = "the cluster's records may be out of date, so an instance could start twice; run `hactl verify`";
+            return Err(Failure::Ended(why.to_owned()));
+        }
+        let (groups, skipped) = self.find_dark(&start.name).await?;
+        let is_complete = skipped.is_empty();
+        Told::default().tell(skipped)?;
+        for (rank, group) in &groups {
+            let names: Vec<String> =
+                group.iter().map(|it| format!("{} on {}", it.instance, it.node)).collect();
+            say(&format!("{ORDER_LABEL} {rank}: {}\n", names.join(", ")))?;
+        }
+        if groups.is_empty() {
+            say("Nothing to start.\n")?;
+        } else if !start.dry_run {
+            self.hold_back(&groups, &start).await?;
+            for group in groups.values() {
+                self.start_group(group, &start).await?;
+            }
+        }
+        Ok(if is_complete { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+
+    /// The groups to start, and why others are left out that may be off.
+    async fn find_dark(&self, names: &[String]) -> Result<(BTreeMap<i64, Vec<Dark>>, Vec<String>), Failure> {
+        let mut instances: Vec<InstanceLine> = self.client.get("/v1/instances").await?;
+        if let Some(name) = names.iter().find(|name| instances.iter().all(|it| it.name.as_str() != *name)) {
+            return Err(Failure::Ended(format!("there is no instance {name}; see `hactl instance list`")));
+        }
+        instances.retain(|it| names.is_empty() || names.iter().any(|name| name == it.name.as_str()));
+        let nodes: Vec<NodeLine> = self.client.get("/v1/nodes").await?;
+        let nodes: BTreeMap<_, _> = nodes.iter().map(|node| (&node.name, node)).collect();
+        let (mut groups, mut skipped) = (BTreeMap::<_, Vec<_>>::new(), vec![]);
+        for instance in &instances {
+            let Some(node) = nodes.get(&instance.node) else { continue };
+            let order =
+                if node.maintenance { self.node_detail(&node.name).await?.record.maintenance } else { None };
+            let is_ours = order.is_some_and(|order| order.reason.starts_with(MARK));
+            let power = node.power.as_deref();
+            let why = match power {
+                Some("on") if !is_ours => continue,
+                _ if instance.failover.is_some() || !matches!(node.state, NodeState::Active { .. }) => {
+                    "is being failed over"
+                }
+                _ if node.maintenance && !is_ours => "is in maintenance",
+                Some("on" | "off") => {
+                    let dark = Dark {
+                        instance: instance.name.clone(),
+                        node: node.name.clone(),
+                        is_off: power == Some("off"),
+                    };
+                    groups.entry(rank(instance)?).or_default().push(dark);
+                    continue;
+                }
+                Some(_) | None => "has no power reading; repeat this command when its BMC answers",
+            };
+            skipped.push(format!("skipping {}: {} {why}", instance.name, node.name));
+        }
+        Ok((groups, skipped))
+    }
+
+    async fn node_detail(&self, node: &NodeId) -> Result<NodeDetail, ClientError> {
+        self.client.get(&format!("/v1/nodes/{node}")).await
+    }
+
+    async fn tell_node(
+        &self,
+        node: &NodeId,
+        verb: &str,
+        body: &impl serde::Serialize,
+    ) -> Result<Committed, ClientError> {
+        self.client.order(Method::POST, &format!("/v1/nodes/{node}/{verb}"), body).await
+    }
+
+    /// Each group until the latest time at which it can be up.
+    async fn hold_back(&self, groups: &BTreeMap<i64, Vec<Dark>>, start: &Start) -> Result<(), Failure> {
+        let mut lasts = self.timeout();
+        for group in groups.values() {
+            let turns = u32::try_from(group.len()).unwrap_or(u32::MAX);
+            lasts = lasts
+                .saturating_add(start.boot_time)
+                .saturating_add((start.pause + LOOK_EVERY).saturating_mul(turns));
+            for Dark { node, .. } in group {
+                let until = Wall(
+                    clock::wall().0.saturating_add(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX)),
+                );
+                let switch =
+                    Switch { on: true, reason: Some(format!("{MARK}{}", start.reason)), until: Some(until) };
+                self.tell_node(node, "maintenance?force=true", &switch).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn start_group(&self, group: &[Dark], start: &Start) -> Result<(), Failure> {
+        for Dark { node, .. } in group.iter().filter(|it| it.is_off) {
+            self.tell_node(node, "power", &Powering { on: true, reason: start.reason.clone() }).await?;
+            say(&format!("powering on {node}\n"))?;
+            tokio::time::sleep(start.pause).await;
+        }
+        let (began, mut left) = (tokio::time::Instant::now(), Vec::from_iter(group));
+        loop {
+            for dark in std::mem::take(&mut left) {
+                if is_up(&self.node_detail(&dark.node).await?) {
+                    self.tell_node(
+                        &dark.node,
+                        "maintenance",
+                        &Switch { on: false, reason: None, until: None },
+                    )
+                    .await?;
+                    say(&format!("{} is up on {}\n", dark.instance, dark.node))?;
+                } else {
+                    left.push(dark);
+                }
+            }
+            if left.is_empty() {
+                return Ok(());
+            }
+            if began.elapsed() >= start.boot_time {
+                let nodes = policies::first_of(left.iter().map(|it| it.node.to_string()), 5).join(", ");
+                let last =
+                    format!("no heartbeat from {nodes}. See `hactl node show`, then repeat this command");
+                return Err(Failure::TimeOver { limit: start.boot_time, last });
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+}
+
+/// The verdict alone may date from before the power cut. Of a node that nobody watches, only the power is known.
+fn is_up(NodeDetail { record, view, .. }: &NodeDetail) -> bool {
+    match record.node.agent_key.is_some() || !record.node.probe.is_empty() {
+        true => {
+            record.verdict == Verdict::Healthy
+                && view.sights.values().any(|it| matches!(it, Sight::Alive { .. }))
+        }
+        false => matches!(view.power, Some((Some(policies::Power::On), _))),
+    }
+}

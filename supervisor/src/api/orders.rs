@@ -1,0 +1,85 @@
+//! Orders that have not begun: the list, and taking one back.
+
+use super::answers::Committed;
+use super::change::{Order, Reason};
+use super::facts::Facts;
+use super::read::{facts, parse};
+use super::{ApiState, Code, Problem};
+use crate::auth::Caller;
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use policies::{Command, Request, Wall};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// An order that has not begun and can be cancelled.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct OrderLine {
+    /// `evacuate`, `drain`, `fence` or `release`.
+    pub kind: String,
+    /// The instance to evacuate, or the node.
+    pub name: String,
+    pub by: String,
+    pub reason: String,
+    /// When it was given, in milliseconds since 1970.
+    #[schema(value_type = u64)]
+    pub at: Wall,
+    /// Why it has not begun.
+    pub waiting: Vec<String>,
+}
+
+fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
+    let line = |(request, order): (Request, &policies::Order)| {
+        let reasons = match &request {
+            Request::Evacuate(name) => facts.view.instances.get(name),
+            Request::Drain(node) => {
+                facts.state.instance_on(node).and_then(|it| facts.view.instances.get(&it.instance.name))
+            }
+            Request::Fence(node) | Request::Release(node) => facts.view.nodes.get(node).map(|it| &it.waiting),
+        };
+        let (kind, name) = request.words();
+        OrderLine {
+            kind: kind.to_owned(),
+            name: name.to_owned(),
+            by: order.by.clone(),
+            reason: order.reason.clone(),
+            at: order.at,
+            waiting: reasons.map(|reasons| facts.sentences(reasons, None)).unwrap_or_default(),
+        }
+    };
+    facts.state.pending().into_iter().map(line).collect()
+}
+
+/// Lists the orders that have not begun, oldest first.
+#[utoipa::path(get, path = "/v1/orders", operation_id = "orders", responses((status = 200, body = Vec<OrderLine>)))]
+pub(super) async fn list(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Vec<OrderLine>> {
+    Json(facts(&state, &caller, lines))
+}
+
+/// Cancels an order that has not begun.
+#[utoipa::path(post, path = "/v1/orders/{kind}/{name}/cancel", operation_id = "cancel_order", params(("kind" = String, Path), ("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(super) async fn cancel(
+    Path((kind, name)): Path<(String, String)>,
+    order: Order,
+) -> Result<Json<Committed>, Problem> {
+    let request = match kind.as_str() {
+        "evacuate" => Request::Evacuate(parse(&name)?),
+        "drain" => Request::Drain(parse(&name)?),
+        "fence" => Request::Fence(parse(&name)?),
+        "release" => Request::Release(parse(&name)?),
+        _ => {
+            let error = format!("{kind:?} is not a kind of order");
+            return Err(Problem::bad_request(error, "use evacuate, drain, fence or release"));
+        }
+    };
+    order.propose(|reason| Command::Withdraw { request, reason }).await.map_err(|mut problem| {
+        if problem.code == Code::Rejected && problem.error.starts_with("there is no") {
+            "it may have begun or finished; see `hactl order list` and `hactl failover list`"
+                .clone_into(&mut problem.hint);
+        }
+        problem
+    })
+}

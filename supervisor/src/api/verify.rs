@@ -1,0 +1,204 @@
+//! Compares the state with what members see of the servers, and lets an operator correct it after a restore or recovery.
+
+use super::answers::{Attention, Committed};
+use super::change::{Body, checked, propose};
+use super::facts::{Facts, state_word};
+use super::gate::Force;
+use super::read::{facts, parse};
+use super::{ApiState, Code, Problem};
+use crate::auth::Caller;
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use policies::{Check, Command, Epoch, Finding, NodeId, NodeRecord, NodeState, Power, Sight, first_of};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Differences that a refusal or an event names.
+const NAMED_MAX: usize = 5;
+
+/// The cluster's records, compared with power readings, heartbeats and storage checks.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Comparison {
+    /// Why the records may be out of date. While it is present, the cluster only monitors.
+    pub unverified: Option<String>,
+    /// What contradicts the records, or is not known yet.
+    pub differences: Vec<Attention>,
+}
+
+/// Where an instance really runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Adopting {
+    pub node: String,
+    /// How you know; recorded in the event log.
+    pub reason: String,
+}
+
+/// The epoch in the node's heartbeats, if any member hears it.
+fn heard(facts: Facts<'_>, node: &NodeId) -> Option<Epoch> {
+    let sights = facts.view.nodes.get(node)?.sights.values();
+    sights.filter_map(|sight| if let Sight::Alive { epoch, .. } = sight { Some(*epoch) } else { None }).max()
+}
+
+/// What is wrong, and the next step.
+fn node_difference(facts: Facts<'_>, record: &NodeRecord) -> Option<(String, String)> {
+    let name = &record.node.name;
+    let (heard, power) = (heard(facts, name), facts.view.nodes.get(name).and_then(|it| it.power?.0));
+    let is_watched = record.node.agent_key.is_some() || !record.node.probe.is_empty();
+    let powered = match power {
+        Some(Power::On) => "power is on",
+        Some(Power::Off) => "power is off",
+        None => "power is unknown",
+    };
+    if let NodeState::Active { instance } = &record.state {
+        let epoch = facts.state.instances.get(instance)?.epoch;
+        let found = match heard {
+            Some(Epoch::STANDBY) => "it waits as a hot spare".to_owned(),
+            Some(seen) if seen == Epoch(0) || seen == epoch => return None,
+            Some(seen) => format!("its agent reports epoch {seen}, not {epoch}"),
+            None if !is_watched && power == Some(Power::On) => return None,
+            None => format!("it sends no heartbeat and its {powered}"),
+        };
+        let next = format!(
+            "if {instance} runs elsewhere: hactl instance adopt {instance} --node NODE --reason TEXT"
+        );
+        return Some((format!("should run {instance}, but {found}"), next));
+    }
+    let found = match (heard, power) {
+        (Some(Epoch::STANDBY), _) | (None, Some(Power::Off)) => return None,
+        (None, None) if record.node.fencing.is_empty() => return None,
+        (Some(Epoch(0)), _) => "it is running".to_owned(),
+        (Some(epoch), _) => format!("it runs an instance in epoch {epoch}"),
+        (None, Some(Power::On) | None) => format!("its {powered}"),
+    };
+    let next = format!(
+        "log in and look; if it runs an instance: hactl instance adopt NAME --node {name} --reason TEXT"
+    );
+    Some((format!("is recorded as {}, but {found}", state_word(&record.state)), next))
+}
+
+fn differences(facts: Facts<'_>) -> Vec<Attention> {
+    let line = |about, (what, next)| Attention { about, what, next: Some(next) };
+    let plans = facts.state.running().map(|plan| {
+        let what = format!("is in phase {} and continues when the cluster is armed", plan.phase);
+        line(format!("failover/{}", plan.id), (what, format!("hactl failover show {}", plan.id)))
+    });
+    let nodes = facts.state.nodes.iter();
+    let nodes =
+        nodes.filter_map(|(name, it)| Some(line(format!("node/{name}"), node_difference(facts, it)?)));
+    let volumes = facts.view.troubles().filter_map(|checked| {
+        let (Check::Volume(volume), Finding::Absent(_) | Finding::Faulty(_)) =
+            (&*checked.check, &checked.finding)
+        else {
+            return None;
+        };
+        let next = "check at the storage which server has it".to_owned();
+        Some(line(format!("volume/{}", volume.volume), (checked.finding.to_string(), next)))
+    });
+    plans.chain(nodes).chain(volumes).collect()
+}
+
+pub(super) fn attention(facts: Facts<'_>) -> Option<Attention> {
+    facts.state.unverified().map(|order| Attention {
+        about: "cluster".to_owned(),
+        what: format!("its records may be out of date, so it only monitors: {}", order.reason),
+        next: Some("hactl verify".to_owned()),
+    })
+}
+
+/// Refuses to arm on records that the servers contradict, or records that an operator insisted.
+pub(super) async fn before_arming(
+    state: &ApiState,
+    caller: &Caller,
+    Force { force }: Force,
+) -> Result<(), Problem> {
+    // The lease, which lets other changes through, does not say that this member has applied its whole log.
+    state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
+    let found = facts(state, caller, |facts| facts.state.unverified().map(|_| differences(facts)));
+    let found = found.unwrap_or_default().into_iter().map(|it| format!("{} {}", it.about, it.what));
+    let found = first_of(found, NAMED_MAX).join("; ");
+    if found.is_empty() {
+        return Ok(());
+    }
+    if !force {
+        let error =
+            format!("refused: the cluster's records may be out of date, and the servers differ: {found}");
+        let hint = "nothing was changed; see `hactl verify`. If no instance runs anywhere but on its recorded node, add --force";
+        return Err(Problem::new(Code::Rejected, error, hint));
+    }
+    propose(state, caller, Command::Note { text: format!("accepted these differences: {found}") })
+        .await
+        .map(drop)
+}
+
+/// Compares the cluster's records with the servers.
+#[utoipa::path(get, path = "/v1/verify", operation_id = "verify", responses((status = 200, body = Comparison)))]
+pub(super) async fn compare(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+) -> Json<Comparison> {
+    Json(facts(&state, &caller, |facts| Comparison {
+        unverified: facts.state.unverified().map(|order| order.reason.clone()),
+        differences: differences(facts),
+    }))
+}
+
+/// Records that an instance runs on another node, after a restore or recovery. Touches no server.
+#[utoipa::path(post, path = "/v1/instances/{name}/adopt", params(("name" = String, Path)), request_body = Adopting, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(super) async fn adopt(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Body(Adopting { node, reason }): Body<Adopting>,
+) -> Result<Json<Committed>, Problem> {
+    let (instance, node, reason) = (parse(&name)?, parse(&node)?, checked(&reason)?);
+    let epoch = facts(&state, &caller, |facts| heard(facts, &node));
+    if epoch == Some(Epoch::STANDBY) {
+        let error = format!("{node} waits as a hot spare and runs no instance; nothing was changed");
+        return Err(Problem::new(Code::Rejected, error, "see `hactl verify`"));
+    }
+    propose(&state, &caller, Command::Adopt { instance, node, epoch: epoch.unwrap_or_default(), reason })
+        .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::story::{calm, name};
+    use policies::{Millis, NodeView, View, Wall};
+
+    #[test]
+    fn only_what_agrees_with_the_records_passes() {
+        let story = calm();
+        let found = |is_active: bool, epoch: Option<Epoch>, power: Option<Power>| {
+            let (mut view, mut record) = (View::default(), story.state.nodes[&name("n1")].clone());
+            if !is_active {
+                record.state = NodeState::Spare;
+            }
+            let alive =
+                |epoch| (policies::MemberId(1), Sight::Alive { epoch, write_stale: None, few_paths: None });
+            let sights = epoch.map(alive).into_iter().collect();
+            view.nodes.insert(
+                name("n1"),
+                NodeView { sights, power: Some((power, Millis(0))), ..NodeView::default() },
+            );
+            let facts = Facts { state: &story.state, view: &view, now: Wall(0) };
+            node_difference(facts, &record).map(|(what, _)| what.split(", but ").last().unwrap().to_owned())
+        };
+        let (on, off) = (Some(Power::On), Some(Power::Off));
+        for (is_active, epoch, power, expected) in [
+            (true, Some(Epoch(1)), on, None),
+            (true, Some(Epoch(0)), None, None),
+            (true, Some(Epoch(3)), on, Some("its agent reports epoch e3, not e1")),
+            (true, Some(Epoch::STANDBY), on, Some("it waits as a hot spare")),
+            (true, None, off, Some("it sends no heartbeat and its power is off")),
+            (false, None, off, None),
+            (false, Some(Epoch::STANDBY), on, None),
+            (false, Some(Epoch(2)), off, Some("it runs an instance in epoch e2")),
+            (false, None, on, Some("its power is on")),
+            (false, None, None, Some("its power is unknown")),
+        ] {
+            assert_eq!(found(is_active, epoch, power).as_deref(), expected);
+        }
+    }
+}

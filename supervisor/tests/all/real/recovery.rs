@@ -1,0 +1,95 @@
+//! The ways back, with the real daemon: from one survivor, from a backup, from a copy of the directory.
+
+use super::command_line::sh;
+use crate::daemon::{Daemon, PATIENCE, addresses, one_member};
+use policies::MemberId;
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::process::Stdio;
+use supervisor::client::Client;
+use supervisor::config::Home;
+use supervisor::init;
+use tokio::process::{Child, Command};
+
+fn start(home: &Home) -> (Child, Client) {
+    let mut member = Command::new(env!("CARGO_BIN_EXE_ha-supervisord"));
+    member.args(["run", "--dir"]).arg(home.dir()).stderr(Stdio::null()).kill_on_drop(true);
+    (member.spawn().unwrap(), Client::open(&home.hactl(), PATIENCE).unwrap())
+}
+
+async fn post(client: &Client, path: &str, body: Value) -> Value {
+    client.order(Method::POST, path, &body).await.unwrap()
+}
+
+async fn describe_and_arm(client: &Client) {
+    post(client, "/v1/apply", json!({"node": [{"name": "n1", "agent_key": "ab".repeat(32)}]})).await;
+    post(client, "/v1/arm", json!({"reason": "go"})).await;
+}
+
+/// Waits until the cluster says why it does not trust its records, then checks that it has them and can be armed.
+async fn is_unverified(client: &Client, why: &str) {
+    let deadline = std::time::Instant::now() + PATIENCE;
+    while !client.get::<Value>("/v1/verify").await.unwrap()["unverified"]
+        .as_str()
+        .is_some_and(|it| it.contains(why))
+    {
+        assert!(std::time::Instant::now() < deadline, "never {why}");
+    }
+    assert_eq!(client.get::<Value>("/v1/status").await.unwrap()["armed"]["armed"], false);
+    // The stored secret still opens: giving it again is no change.
+    let again =
+        post(client, "/v1/apply", json!({"node": [{"name": "n1", "agent_key": "ab".repeat(32)}]})).await;
+    assert!(again.to_string().contains("unchanged"), "{again}");
+    post(client, "/v1/arm", json!({"reason": "verified"})).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_survivor_neither_moves_nor_recovers_until_the_other_is_gone() {
+    let (dir, one) = one_member().await;
+    let (bundle, addrs, home) = (dir.path().join("bundle"), addresses(), Home::new(dir.path().join("m2")));
+    init::invite(&one.home, MemberId(2), addrs.clone(), &bundle, jiff::Timestamp::now()).unwrap();
+    init::join(&home, &bundle).unwrap();
+    let two = Daemon::start(home.clone()).await;
+    post(&one.client(), "/v1/members", json!({"id": 2, "member_addr": addrs.member, "api_addr": addrs.api}))
+        .await;
+    post(&one.client(), "/v1/members/2/promote", json!(null)).await;
+    describe_and_arm(&one.client()).await;
+    let ha = async |script: &str| sh(home.dir(), script).await;
+    assert!(ha("ha recover --dir . --gone 1").await.unwrap_err().contains("in use by another process"));
+    two.end().await;
+    let moved = ha("sed -i.old s/:7101/:7109/ config.toml; ha run --dir .").await.unwrap_err();
+    assert!(moved.contains(&format!("knows m2 at {}", addrs.member)), "{moved}");
+    let refused = ha("mv config.toml.old config.toml; ha recover --dir . --gone 1").await.unwrap_err();
+    assert!(refused.contains("m1 still answers"), "{refused}");
+    one.end().await;
+    assert!(ha("ha recover --dir . < /dev/null").await.unwrap_err().contains("--gone 1"));
+    assert!(ha("ha recover --dir . --gone 1").await.unwrap().contains("offline copy of ca.key"));
+    let (_member, client) = start(&home);
+    is_unverified(&client, "recovered from m2").await;
+    assert_eq!(client.get::<Value>("/v1/members").await.unwrap()["members"].as_array().unwrap().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_and_a_copied_directory_start_disarmed() {
+    let dir = tempfile::tempdir().unwrap();
+    let home = |name| Home::new(dir.path().join(name));
+    init::init(&home("m1"), MemberId(1), "prod", addresses(), jiff::Timestamp::now()).unwrap();
+    let (mut member, client) = start(&home("m1"));
+    describe_and_arm(&client).await;
+    let backup = client.stream("/v1/backup").await.unwrap().bytes().await.unwrap();
+    std::fs::write(dir.path().join("backup"), backup).unwrap();
+    let host = addresses().api.replace(":7201", "");
+    let restore = format!("ha restore backup --key m1/seal.key --dir new --host {host} --gone 1");
+    assert!(sh(dir.path(), &restore).await.unwrap_err().contains("m1 still answers"));
+    member.kill().await.unwrap();
+
+    sh(dir.path(), "cp -a m1 copy").await.unwrap();
+    let (mut member, client) = start(&home("copy"));
+    is_unverified(&client, "restored from a copy").await;
+    member.kill().await.unwrap();
+
+    sh(dir.path(), &format!("install -d -o 4242 new; {restore}")).await.expect("this test needs root");
+    assert_eq!(sh(dir.path(), "find new ! -uid 4242").await.unwrap(), "");
+    let (_member, client) = start(&home("new"));
+    is_unverified(&client, "restored from the backup").await;
+}
