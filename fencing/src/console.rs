@@ -32,6 +32,8 @@ struct Kept {
     bytes: VecDeque<u8>,
     how: Listening,
     typed: Vec<u8>,
+    /// Who has the node, and how many bytes were said before.
+    occupant: Option<(String, u64)>,
 }
 
 #[derive(Debug)]
@@ -51,7 +53,7 @@ pub enum NotTyped {
 impl Default for Console {
     fn default() -> Self {
         let how = Listening::Not("no session has been opened yet".to_owned());
-        let kept = Mutex::new(Kept { bytes: VecDeque::new(), how, typed: vec![] });
+        let kept = Mutex::new(Kept { bytes: VecDeque::new(), how, typed: vec![], occupant: None });
         Console { kept, said: watch::Sender::new(0), typing: Notify::new() }
     }
 }
@@ -127,6 +129,27 @@ impl Console {
         (kept.bytes.iter().skip(skipped).copied().collect(), said)
     }
 
+    /// The same as text, without control characters but for line feeds and tabs.
+    pub fn text_since(&self, from: u64) -> String {
+        let mut text = plain(&String::from_utf8_lossy(&self.since(from).0));
+        text.retain(|letter| !letter.is_control() || matches!(letter, '\n' | '\t'));
+        text
+    }
+
+    /// Notes who has the node. What it said, and what was typed, until a change is not the new occupant's.
+    pub fn hand_to(&self, occupant: Option<String>) {
+        let mut kept = lock(&self.kept);
+        if kept.occupant.as_ref().map(|(name, _)| name) != occupant.as_ref() {
+            kept.occupant = occupant.map(|name| (name, *self.said.borrow()));
+            kept.typed.clear();
+        }
+    }
+
+    /// How many bytes it said before this occupant came; `None` if the node is not theirs.
+    pub fn begins_for(&self, occupant: &str) -> Option<u64> {
+        lock(&self.kept).occupant.as_ref().filter(|(name, _)| name == occupant).map(|(_, from)| *from)
+    }
+
     /// Tells when it has said more.
     pub fn more(&self) -> watch::Receiver<u64> {
         self.said.subscribe()
@@ -175,6 +198,18 @@ fn plain(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_occupant_reads_only_from_its_own_beginning() {
+        let console = Console::default();
+        console.hand_to(Some("ann".to_owned()));
+        console.add(b"secret\r\n");
+        console.hand_to(Some("bob".to_owned()));
+        console.add(b"\x1b[1;32mOK\x1b[0m\x07\r\n");
+        console.hand_to(Some("bob".to_owned()));
+        assert_eq!(console.begins_for("ann"), None);
+        assert_eq!(console.text_since(console.begins_for("bob").unwrap()), "OK\n");
+    }
 
     #[test]
     fn the_end_is_kept_and_read_on_from_any_place() {

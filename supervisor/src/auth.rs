@@ -82,7 +82,7 @@ pub fn caller_of_certificate(cert: &CertificateDer<'_>) -> Option<Caller> {
     caller_named(&tls::common_name(cert)?)
 }
 
-fn caller_named(name: &str) -> Option<Caller> {
+pub(crate) fn caller_named(name: &str) -> Option<Caller> {
     let member = name.strip_prefix("member-").is_some_and(|id| id.parse::<u64>().is_ok());
     let operator = name.strip_prefix("operator-").is_some_and(|who| !who.is_empty());
     (name == "admin" || member || operator).then(|| Caller {
@@ -98,6 +98,9 @@ fn caller_named(name: &str) -> Option<Caller> {
 struct Token {
     name: String,
     role: Role,
+    /// Limits it to the instances of this tenant.
+    #[serde(default)]
+    project: Option<TenantId>,
     blake3: String,
     created: String,
 }
@@ -146,7 +149,11 @@ impl Tokens {
         // `blake3::Hash` compares in constant time; all are compared, so the time does not tell which one matched.
         let matching =
             tokens.iter().filter(|(_, hash)| *hash == shown).fold(None, |_, (caller, _)| Some(caller));
-        Ok(matching.cloned())
+        let mut caller = matching.cloned();
+        if let Some(Caller { reach: Reach::Tenant { until, .. }, .. }) = &mut caller {
+            *until = Instant::now() + crate::tenants::BELIEVED_MAX;
+        }
+        Ok(caller)
     }
 
     fn refresh(&self) -> Result<Vec<(Caller, blake3::Hash)>, AuthError> {
@@ -176,14 +183,20 @@ pub(crate) fn parse(path: &Path, text: &str) -> Result<Vec<(Caller, blake3::Hash
     let one = |token: Token| {
         let hash = blake3::Hash::from_hex(&token.blake3)
             .map_err(|_| wrong(format!("token {:?}: blake3 must be 64 hexadecimal digits", token.name)))?;
-        let name = format!("token/{}", token.name);
-        Ok((Caller { name, role: token.role, reach: Reach::Cluster }, hash))
+        let (name, reach) = match token.project {
+            None => (format!("token/{}", token.name), Reach::Cluster),
+            Some(tenant) => (
+                format!("tenant/{tenant}/token/{}", token.name),
+                Reach::Tenant { tenant, until: Instant::now() },
+            ),
+        };
+        Ok((Caller { name, role: token.role, reach }, hash))
     };
     read.token.into_iter().map(one).collect()
 }
 
 /// Adds a token to a member's file and returns it; it is shown once and can never be shown again. Also returns the
-/// entry, to be copied to the other members' files.
+/// entry, to be copied to the other members' files. The name `NAME@PROJECT` limits it to that tenant's instances.
 ///
 /// # Errors
 /// [`AuthError`]; then the file is as it was.
@@ -195,10 +208,13 @@ pub fn create_token(
 ) -> Result<(Zeroizing<String>, String), AuthError> {
     let file = path.display().to_string();
     let wrong = |why: String| AuthError::Value { file: file.clone(), why };
+    let (name, project) = name.split_once('@').map_or((name, None), |(name, project)| (name, Some(project)));
+    let project =
+        project.map(str::parse::<TenantId>).transpose().map_err(|error| wrong(error.to_string()))?;
     name.parse::<policies::NodeId>().map_err(|error| wrong(error.to_string()))?;
     let text = if path.exists() { files::read_text(path).map_err(AuthError::File)? } else { String::new() };
     let read: TokenFile = document::read(&file, &text).map_err(AuthError::Document)?;
-    if read.token.iter().any(|token| token.name == name) {
+    if read.token.iter().any(|token| token.name == name && token.project == project) {
         return Err(wrong(format!(
             "token {name:?} already exists; choose another name, or delete its entry to revoke it"
         )));
@@ -210,8 +226,9 @@ pub fn create_token(
     rand::rngs::OsRng.try_fill_bytes(bytes.as_mut()).map_err(AuthError::Random)?;
     let token = Zeroizing::new(format!("{TOKEN_PREFIX}{}", *Zeroizing::new(hex(bytes.as_ref()))));
     let created = crate::time::utc(now);
+    let project = project.map(|project| format!("project = \"{project}\"\n")).unwrap_or_default();
     let entry = format!(
-        "[[token]]\nname = \"{name}\"\nrole = \"{role}\"\nblake3 = \"{}\"\ncreated = \"{created}\"\n",
+        "[[token]]\nname = \"{name}\"\nrole = \"{role}\"\n{project}blake3 = \"{}\"\ncreated = \"{created}\"\n",
         hash(&token).to_hex()
     );
     let gap = if text.is_empty() { "" } else { "\n" };
@@ -256,6 +273,20 @@ mod tests {
         std::fs::write(&path, &entry).unwrap();
         assert_eq!(is(&reader), None);
         assert!(is(&operator).is_some());
+    }
+
+    #[test]
+    fn a_token_with_a_project_is_that_tenant_s() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("tokens.toml");
+        let (token, entry) = create_token(&path, "ann@shop", Role::Operator, Wall(0)).unwrap();
+        assert!(entry.contains("project = \"shop\""), "{entry}");
+        let caller = Tokens::open(path.clone()).unwrap().caller(&token).unwrap().unwrap();
+        assert_eq!(caller.name, "tenant/shop/token/ann");
+        assert!(matches!(caller.reach, Reach::Tenant { tenant, .. } if tenant.as_str() == "shop"));
+        for bad in ["ann@", "@shop", "ann@shop@bank", "ann@shop"] {
+            assert!(create_token(&path, bad, Role::Reader, Wall(0)).is_err(), "{bad}");
+        }
     }
 
     #[test]

@@ -4,6 +4,10 @@
 //! (nodes, instances, policies) is in the replicated state. What it never does: hold a secret, read a clock, or accept
 //! a key that it does not know.
 
+mod console;
+
+pub use console::Console;
+
 use crate::document::{self, DocumentError};
 use crate::files::{self, FileError};
 use policies::{MemberId, Millis};
@@ -60,6 +64,15 @@ impl Home {
 
     pub fn member_key(&self) -> PathBuf {
         self.dir.join("member.key")
+    }
+
+    /// A certificate chain that browsers trust, for the web console; may be missing.
+    pub fn console_cert(&self) -> PathBuf {
+        self.dir.join("console.pem")
+    }
+
+    pub fn console_key(&self) -> PathBuf {
+        self.dir.join("console.key")
     }
 
     /// Certificate of the first operator, `admin` (PEM).
@@ -126,6 +139,8 @@ pub struct Config {
     pub flight: Flight,
     #[serde(default)]
     pub api: Api,
+    #[serde(default)]
+    pub console: Console,
     #[serde(default)]
     pub log: Log,
 }
@@ -307,6 +322,7 @@ impl Config {
             "must be the 32 hexadecimal digits that `init` wrote",
         )?;
         self.member.validate()?;
+        self.console.validate()?;
         let raft = &self.raft;
         must(raft.heartbeat.0 >= 10, "raft.heartbeat", "must be at least 10ms")?;
         must(raft.election_max.0 <= 60_000, "raft.election_max", "must be at most 1m")?;
@@ -464,6 +480,8 @@ mod tests {
             ("[history]\nkeep = \"1h\"\n", "history.keep"),
             ("[flight]\nkeep = \"1h\"\n", "flight.keep"),
             ("[flight]\nbytes_max = 1\n", "flight.bytes_max"),
+            ("[console]\nurl = \"http://ha\"\n", "console.url"),
+            ("[console]\nothers = [\"https://ha/path\"]\n", "console.others"),
             ("[api]\nconnections_max = 0\n", "api.connections_max"),
             ("[api]\nbody_bytes_max = 1\n", "api.body_bytes_max"),
             ("[api]\nheader_time_max = \"1ms\"\n", "api.header_time_max"),
@@ -538,7 +556,7 @@ mod tests {
             let config = Config::parse("doc", &format!("{}\n{GOOD}", as_toml(&rows))).unwrap();
             assert_eq!(config, Config::parse("doc", GOOD).unwrap(), "{section}");
         }
-        for section in ["cluster", "member", "raft", "history", "flight", "api", "log"] {
+        for section in ["cluster", "member", "raft", "history", "flight", "api", "console", "log"] {
             let known = refused(&format!("{section}.x = 1\n"));
             let documented: Vec<String> = documented(1, |key| key.starts_with(&format!("{section}.")))
                 .into_iter()

@@ -4,7 +4,7 @@
 //! carries out the failovers that the end of the console is kept with. What it never does: wait for a BMC.
 
 use fencing::{Console, PowerDriver};
-use policies::{ClusterState, Node, NodeId, Refusal};
+use policies::{ClusterState, InstanceRecord, Node, NodeId, Refusal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -40,13 +40,23 @@ impl<P: PowerDriver> Consoles<P> {
                 device.listen(false);
             }
         }
-        self.0.values().for_each(|device| device.listen(true));
+        for (node, device) in &self.0 {
+            if let Some(console) = device.console() {
+                console.hand_to(state.instances.on(node).map(occupant));
+            }
+            device.listen(true);
+        }
     }
 
     /// What a node's console said since it is listened to.
     pub(crate) fn of(&self, node: &NodeId) -> Option<Arc<Console>> {
         self.0.get(node)?.console()
     }
+}
+
+/// Whose a node's console is while this instance is on it.
+pub(crate) fn occupant(record: &InstanceRecord) -> String {
+    format!("{} {} {:?}", record.instance.name, record.epoch, record.instance.tenant)
 }
 
 /// The handle of a device is new each time; its console is not. Listening anew would log in at the BMC every second.

@@ -36,6 +36,8 @@ pub enum DaemonError {
     Seal(#[source] SealError),
     #[error("cannot read the API tokens")]
     Tokens(#[source] AuthError),
+    #[error("cannot set up the web console")]
+    Console(#[source] api::WebError),
     #[error("cannot set up metrics")]
     Metrics(#[source] MetricsError),
     #[error("cannot open the store")]
@@ -81,6 +83,9 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         Some(boots) => Some(listen(boots, "boot requests").await?),
         None => None,
     };
+    let browsers = OptionFuture::from(config.console.listen.map(|at| listen(at, "the web console")))
+        .await
+        .transpose()?;
     let (store, events) = open_store(home, &config, &credentials).await?;
     let metrics = metrics.counting_after(store.read(|state| state.applied));
     tracing::info!(member = %config.me(), api = %serves, heartbeats = %hears, "member started");
@@ -97,6 +102,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         tokens,
         tenants: Arc::new(Tenants::new(Clouds::new(seal.clone()))),
         config: Arc::new(config.clone()),
+        kept: Arc::default(),
     };
     let tls = credentials.api_server().map_err(DaemonError::Tls)?;
     let mut notices = JoinSet::new();
@@ -107,9 +113,15 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     notices.spawn(joins.then(|()| std::future::pending()));
     let boot =
         boots.map(|boots| api::serve(boots, None, config.api, api::boot_router(state.clone()), stop.clone()));
-    let api = api::serve(listener, Some(tls), config.api, api::router_with(state, lock), stop.clone());
+    let router = api::router_with(state.clone(), lock);
+    let console = browsers.map(|browsers| {
+        let (tls, router) = api::web_console(home, state, router.clone()).map_err(DaemonError::Console)?;
+        Ok::<_, DaemonError>(api::serve(browsers, Some(tls), config.api, router, stop.clone()))
+    });
+    let console = console.transpose()?;
+    let api = api::serve(listener, Some(tls), config.api, router, stop.clone());
     let api = tokio::spawn(async move {
-        tokio::join!(api, OptionFuture::from(boot));
+        tokio::join!(api, OptionFuture::from(boot), OptionFuture::from(console));
     });
     if let Err(error) = notify::ready() {
         tracing::warn!(%error, "cannot notify systemd of start-up");

@@ -31,6 +31,8 @@ fn foreign_files(home: &Home) -> Vec<String> {
         home.member_key(),
         home.seal_key(),
         home.tokens(),
+        home.console_cert(),
+        home.console_key(),
         home.webhook(),
         home.store(),
         home.flight(),

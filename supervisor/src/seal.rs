@@ -64,6 +64,8 @@ pub enum Secret<'a> {
     BmcPassword(&'a NodeId),
     AgentKey(&'a NodeId),
     ProviderToken(&'a ProviderId),
+    /// The content of a web console's cookie.
+    Session,
 }
 
 impl Secret<'_> {
@@ -72,6 +74,7 @@ impl Secret<'_> {
             Secret::BmcPassword(node) => ("bmc-password", node.as_str()),
             Secret::AgentKey(node) => ("agent-key", node.as_str()),
             Secret::ProviderToken(provider) => ("provider-token", provider.as_str()),
+            Secret::Session => ("session", ""),
         }
     }
 }
@@ -82,6 +85,7 @@ impl fmt::Display for Secret<'_> {
             Secret::BmcPassword(node) => write!(f, "the BMC password of node {node}"),
             Secret::AgentKey(node) => write!(f, "agent_key of node {node}"),
             Secret::ProviderToken(provider) => write!(f, "the token of provider {provider}"),
+            Secret::Session => write!(f, "a session of the web console"),
         }
     }
 }

@@ -20,7 +20,7 @@ use zeroize::Zeroizing;
 const TOKEN_BYTES_MAX: usize = 4096;
 /// How long what Keystone said is believed. A revoked token opens nothing after that; shorter, and each screen of
 /// `hactl watch` asks Keystone. keystonemiddleware's default is 300 s.
-const BELIEVED_MAX: Duration = Duration::from_secs(60);
+pub(crate) const BELIEVED_MAX: Duration = Duration::from_secs(60);
 /// Tokens of which something is believed. A few hundred bytes each; more tenants than that ask Keystone more often.
 const BELIEVED_TOKENS_MAX: usize = 4096;
 /// Longest wait for Keystone: `hactl` asks two members at worst and gives up after 10 s. An answer takes some 100 ms.

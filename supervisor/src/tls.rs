@@ -49,9 +49,7 @@ impl Credentials {
     /// From three PEM files.
     pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<Self, TlsError> {
         let chain = vec![read_cert(cert)?];
-        let text = Zeroizing::new(files::read_text(key).map_err(TlsError::File)?);
-        let not_pem = |source| TlsError::Pem { path: key.to_owned(), what: "private key", source };
-        let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(not_pem)?;
+        let key = read_key(key)?;
         Ok(Credentials { roots: read_roots(ca)?, chain, key })
     }
 
@@ -93,6 +91,26 @@ impl Credentials {
     }
 }
 
+/// Server of the web console: it asks for no certificate, and shows the console's own if there is one.
+pub fn console_server(home: &Home) -> Result<Arc<ServerConfig>, TlsError> {
+    let (cert, key) = match home.console_cert().exists() {
+        true => (home.console_cert(), home.console_key()),
+        false => (home.member_cert(), home.member_key()),
+    };
+    let text = files::read_text(&cert).map_err(TlsError::File)?;
+    let chain: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    let chain = chain.map_err(|source| TlsError::Pem { path: cert, what: "certificate", source })?;
+    let refused = |source| TlsError::Rustls { doing: "use console.pem with console.key", source };
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(refused)?
+        .with_no_client_auth()
+        .with_single_cert(chain, read_key(&key)?)
+        .map_err(refused)?;
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    Ok(Arc::new(config))
+}
+
 /// Client without a certificate, for those who have a token.
 pub fn token_client(ca: &Path) -> Result<ClientConfig, TlsError> {
     Ok(client_builder(read_roots(ca)?, "set up a TLS client")?.with_no_client_auth())
@@ -119,6 +137,12 @@ pub(crate) fn read_cert(path: &Path) -> Result<CertificateDer<'static>, TlsError
     let text = files::read_text(path).map_err(TlsError::File)?;
     let not_pem = |source| TlsError::Pem { path: path.to_owned(), what: "certificate", source };
     CertificateDer::from_pem_slice(text.as_bytes()).map_err(not_pem)
+}
+
+fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+    let text = Zeroizing::new(files::read_text(path).map_err(TlsError::File)?);
+    let not_pem = |source| TlsError::Pem { path: path.to_owned(), what: "private key", source };
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(not_pem)
 }
 
 fn read_roots(ca: &Path) -> Result<Arc<RootCertStore>, TlsError> {

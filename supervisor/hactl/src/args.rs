@@ -7,7 +7,7 @@ mod openstack;
 mod policy;
 mod tenant;
 
-pub(crate) use instance::InstanceVerb;
+pub(crate) use instance::{InstanceVerb, PowerOrder};
 pub(crate) use inventory::{Export, Import, NodeSet, Writing};
 pub(crate) use node::{NodeAdd, NodeDelete, NodeRelease, OnOff, PowerVerb};
 pub(crate) use openstack::OpenstackVerb;
@@ -127,6 +127,13 @@ pub(crate) enum Verb {
     /// Open a live full-screen view; `q` quits.
     #[command(after_help = "Example:\n  hactl watch\n  hactl watch --cluster lab")]
     Watch,
+    /// Sign in to the web console: print a link that works once, and open it on a desktop.
+    #[command(after_help = "Example:\n  hactl console\n  hactl console --print")]
+    Console {
+        /// Only print the link.
+        #[arg(long)]
+        print: bool,
+    },
     /// Create or update providers, nodes, instances and policies.
     ///
     /// The file is applied completely or not at all. Each document replaces its object, so keys that it omits are removed.
@@ -693,7 +700,7 @@ mod tests {
     after_help = "Example:\n  hactl node console node-3\n  hactl node console node-3 --once | tail -40\n  hactl node console node-3 -i"
 )]
 pub(crate) struct NodeConsole {
-    /// Node name.
+    /// Its name.
     pub name: String,
     /// Print the buffered output and exit.
     #[arg(long)]

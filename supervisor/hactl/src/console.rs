@@ -18,9 +18,9 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// Bytes that are read from the keyboard, or a file, at once; as many go in one request.
 const TYPED_AT_ONCE_MAX: usize = 512;
 
-/// Shows what the console says, and types at it if that is wished.
-pub(crate) async fn attach(client: &Client, asked: &NodeConsole) -> Done {
-    let place = format!("/v1/nodes/{}/console", segment(&asked.name));
+/// Shows what the console says, and types at it if that is wished. `list` is `nodes` or `instances`.
+pub(crate) async fn attach(client: &Client, list: &str, asked: &NodeConsole) -> Done {
+    let place = format!("/v1/{list}/{}/console", segment(&asked.name));
     if !asked.interactive {
         return show(client, &place, asked).await;
     }

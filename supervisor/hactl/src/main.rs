@@ -15,6 +15,7 @@ mod context;
 mod contexts;
 mod drill;
 mod feed;
+mod instance_power;
 mod inventory;
 mod join_code;
 mod live;
@@ -39,6 +40,7 @@ mod story;
 mod until;
 mod wait;
 mod watching;
+mod web_console;
 
 use args::{Cli, PolicyVerb, Verb};
 use clap::{CommandFactory, Parser};

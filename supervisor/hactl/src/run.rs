@@ -172,6 +172,7 @@ impl Session {
         match verb {
             Verb::Status(watch) => self.status(watch).await,
             Verb::Watch => self.watch_all().await,
+            Verb::Console { print } => self.web_console(print).await,
             Verb::Apply { file, writing } => self.apply(&file, writing).await,
             Verb::Export(export) => self.export(export).await,
             Verb::Import(import) => self.import(import).await,
@@ -279,7 +280,7 @@ impl Session {
             NodeVerb::Check { name } => self.check_node(&name).await,
             NodeVerb::Delete(delete) => self.delete_node(delete).await,
             NodeVerb::Release(release) => self.release(release).await,
-            NodeVerb::Console(console) => console::attach(&self.client, &console).await,
+            NodeVerb::Console(console) => console::attach(&self.client, "nodes", &console).await,
             NodeVerb::Power(verb) => self.power(verb).await,
             NodeVerb::Nmi { name, reason, yes, wait } => {
                 let warning = "Its kernel will crash, and its instance will fail over";
@@ -358,6 +359,13 @@ impl Session {
                 let order = self.commit(&path, &Reason { reason }).await?;
                 self.wait_for_backup(wait.wait, order, &name).await
             }
+            InstanceVerb::Shutdown(order) => self.shut_down_instance(order).await,
+            InstanceVerb::Start { name, reason, wait } => {
+                self.power_instance(&name, "start", &reason, wait.wait).await
+            }
+            InstanceVerb::Reboot(order) => self.reboot_instance(order).await,
+            InstanceVerb::Nmi(order) => self.interrupt_instance(order).await,
+            InstanceVerb::Console(console) => console::attach(&self.client, "instances", &console).await,
             InstanceVerb::Delete { name, reason, yes, force } => {
                 self.confirm_name(&name, yes, "It will no longer be protected")?;
                 let path = format!("/v1/instances/{}", segment(&name));

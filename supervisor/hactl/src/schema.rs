@@ -26,6 +26,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("arm", COMMITTED),
     ("completion", Text("a shell script")),
     ("confirm-off", Answer("post", "/v1/nodes/{name}/confirm-off")),
+    ("console", Answer("post", "/v1/console-link")),
     (
         "context list",
         Own(
@@ -55,10 +56,15 @@ const VERBS: &[(&str, Prints)] = &[
     ("fence", Answer("post", "/v1/nodes/{name}/fence")),
     ("import", DESCRIBED),
     ("instance backup", Answer("post", "/v1/instances/{name}/backup")),
+    ("instance console", Text("the raw console output")),
     ("instance delete", Answer("delete", "/v1/instances/{name}")),
     ("instance evacuate", Answer("post", "/v1/instances/{name}/evacuate")),
     ("instance list", Answer("get", "/v1/instances")),
+    ("instance nmi", Answer("post", "/v1/instances/{name}/nmi")),
+    ("instance reboot", Answer("post", "/v1/instances/{name}/start")),
     ("instance show", Answer("get", "/v1/instances/{name}")),
+    ("instance shutdown", Answer("post", "/v1/instances/{name}/shutdown")),
+    ("instance start", Answer("post", "/v1/instances/{name}/start")),
     ("man", Text("nothing; it writes files")),
     ("member add", Answer("post", "/v1/members")),
     ("member list", Answer("get", "/v1/members")),

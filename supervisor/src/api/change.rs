@@ -109,11 +109,22 @@ pub(super) async fn propose(
     caller: &Caller,
     command: Command,
 ) -> Result<Json<Committed>, Problem> {
-    if let Reach::Tenant { .. } = caller.reach {
-        // Whose it is must be the newest that is known, or what has become another's may be moved.
-        state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
-        state.store.read(|committed| tenant::may_order(committed, caller, &command))?;
+    if caller.reach == Reach::Cluster {
+        return commit(state, caller, command).await;
     }
+    let _alone = state.kept.owners_order.lock().await;
+    // Whose it is must be the newest that is known, or what has become another's may be moved.
+    state.store.barrier().await.map_err(|_| Problem::no_quorum())?;
+    state.store.read(|committed| tenant::may_order(committed, caller, &command))?;
+    commit(state, caller, command).await
+}
+
+/// The same for a command that was already checked against the caller's rights.
+pub(super) async fn commit(
+    state: &ApiState,
+    caller: &Caller,
+    command: Command,
+) -> Result<Json<Committed>, Problem> {
     let proposal = Proposal { at: clock::wall(), by: caller.name.clone(), command };
     let began = Instant::now();
     let answer = state.store.propose(proposal).await;

@@ -26,7 +26,7 @@ use utoipa::{IntoParams, ToSchema};
 /// Says since when this member listens, or why not now.
 pub const HOW: HeaderName = HeaderName::from_static("x-console");
 /// How often a reader of a quiet console is looked after: another member may lead, and listen, by then.
-const LEADS_STILL: Duration = Duration::from_secs(1);
+pub(super) const LEADS_STILL: Duration = Duration::from_secs(1);
 
 /// How much of it.
 #[derive(Clone, Copy, Debug, Default, Deserialize, IntoParams)]
@@ -48,13 +48,7 @@ pub(super) async fn read(
 ) -> Result<Response, Problem> {
     let Query(Following { follow }) =
         following.map_err(|error| Problem::bad_request(error.body_text(), "use follow=true"))?;
-    if caller.role < Role::Operator {
-        let error = format!(
-            "{} has the role {} and may not read consoles, which can show secrets",
-            caller.name, caller.role
-        );
-        return Err(Problem::new(Code::NotAllowed, error, "use credentials with the role operator"));
-    }
+    may_read(&caller)?;
     let console = find(&state, &parse(&name)?).await?;
     let how = HeaderValue::from_str(&console.how()).unwrap_or_else(|_| HeaderValue::from_static("?"));
     let body = match follow {
@@ -63,6 +57,17 @@ pub(super) async fn read(
     };
     let kind = HeaderValue::from_static("application/octet-stream");
     Ok(([(header::CONTENT_TYPE, kind), (HOW, how)], body).into_response())
+}
+
+pub(super) fn may_read(caller: &Caller) -> Result<(), Problem> {
+    if caller.role < Role::Operator {
+        let error = format!(
+            "{} has the role {} and may not read consoles, which can show secrets",
+            caller.name, caller.role
+        );
+        return Err(Problem::new(Code::NotAllowed, error, "use credentials with the role operator"));
+    }
+    Ok(())
 }
 
 /// Console input.
@@ -90,7 +95,7 @@ pub(super) async fn type_in(
 }
 
 /// The console of a node, if this member listens to it.
-async fn find(state: &ApiState, name: &NodeId) -> Result<Arc<Console>, Problem> {
+pub(super) async fn find(state: &ApiState, name: &NodeId) -> Result<Arc<Console>, Problem> {
     let has_console = |record: &policies::NodeRecord| record.node.has_console();
     match state.store.read(|state| state.nodes.get(name).map(has_console)) {
         None => return Err(Problem::not_there(&format!("node {name}"), "node list")),

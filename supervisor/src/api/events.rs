@@ -3,21 +3,26 @@
 //! Answered by each member from its own copy, so that it can be read while there is no leader.
 
 use super::answers::Events;
+use super::proof::Shown;
 use super::{ApiState, Problem, tenant};
 use crate::auth::{Caller, Reach};
 use axum::body::Body;
 use axum::extract::{Query, State};
-use axum::http::header;
+use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures::stream::{self, StreamExt};
 use policies::{Event, LogIndex, Wall};
 use serde::Deserialize;
 use std::convert::Infallible;
+use std::time::Duration;
 use tokio::sync::broadcast;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, Interval};
 
-#[derive(Debug, Deserialize)]
+/// How often a stream's credentials are looked up again, and a browser is told that the stream lives.
+const ALIVE_EVERY: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Wanted {
     /// Milliseconds since 1970: not before.
@@ -30,6 +35,8 @@ pub(super) struct Wanted {
     limit: Option<usize>,
     /// Only events of later entries than this; to go on after a break.
     after: Option<u64>,
+    /// Words that must all occur in the text, in any case.
+    q: Option<String>,
 }
 
 impl Wanted {
@@ -44,19 +51,28 @@ impl Wanted {
 
     fn matches(&self, event: &Event) -> bool {
         let about = |wanted: &String| event.about.contains(wanted);
-        self.after.is_none_or(|after| event.index > LogIndex(after)) && self.about.as_ref().is_none_or(about)
+        let says = |words: &String| {
+            let text = event.text.to_lowercase();
+            words.split_whitespace().all(|word| text.contains(&word.to_lowercase()))
+        };
+        self.after.is_none_or(|after| event.index > LogIndex(after))
+            && self.about.as_ref().is_none_or(about)
+            && self.q.as_ref().is_none_or(says)
     }
 }
 
 /// Reads the parameters; an unknown one is named.
 fn wanted(query: Result<Query<Wanted>, axum::extract::rejection::QueryRejection>) -> Result<Wanted, Problem> {
-    let hint = "use since, until (milliseconds since 1970), about, limit, after";
+    let hint = "use since, until (milliseconds since 1970), about, limit, after, q";
     query.map(|Query(wanted)| wanted).map_err(|error| Problem::bad_request(error.body_text(), hint))
 }
 
 async fn past(state: &ApiState, caller: &Caller, wanted: &Wanted) -> Result<Vec<Event>, Problem> {
     let (asked, by) = (state.clone(), caller.clone());
-    let found = state.store.history().query_seen(wanted.query(), move |event| sees(&asked, &by, event)).await;
+    // Without `after`, so that the search ends at its limit.
+    let words = Wanted { after: None, ..wanted.clone() };
+    let is_seen = move |event: &Event| words.matches(event) && sees(&asked, &by, event);
+    let found = state.store.history().query_seen(wanted.query(), is_seen).await;
     let mut events = found.map_err(|error| Problem::broken(policies::causes(&error)))?;
     events.retain(|event| wanted.matches(event));
     Ok(events)
@@ -71,7 +87,7 @@ fn sees(state: &ApiState, caller: &Caller, event: &Event) -> bool {
 }
 
 /// Lists the latest events, oldest first.
-#[utoipa::path(get, path = "/v1/events", params(("since" = Option<u64>, Query), ("until" = Option<u64>, Query), ("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query)), responses((status = 200, body = Events)))]
+#[utoipa::path(get, path = "/v1/events", params(("since" = Option<u64>, Query), ("until" = Option<u64>, Query), ("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query), ("q" = Option<String>, Query)), responses((status = 200, body = Events)))]
 pub(super) async fn list(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
@@ -84,44 +100,55 @@ pub(super) async fn list(
 /// Streams the latest events and then new ones, one JSON object per line.
 ///
 /// A slow client is disconnected, and so is a tenant whose token must be validated again. Resume with `after`.
+///
+/// With `Accept: text/event-stream` they come as server-sent events whose id is the log index, with an event `alive` every 5 s.
+/// `Last-Event-ID` then means `after`.
 #[utoipa::path(get, path = "/v1/events/follow", params(("about" = Option<String>, Query), ("limit" = Option<usize>, Query), ("after" = Option<u64>, Query)), responses((status = 200, content_type = "application/x-ndjson", body = String)))]
 pub(super) async fn follow(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
+    Extension(shown): Extension<Shown>,
+    headers: HeaderMap,
     query: Result<Query<Wanted>, axum::extract::rejection::QueryRejection>,
 ) -> Result<Response, Problem> {
-    let wanted = wanted(query)?;
+    let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+    let mut wanted = wanted(query)?;
+    wanted.after = text("last-event-id").and_then(|id| id.parse().ok()).or(wanted.after);
     // Subscribed before the query, so that nothing falls between; what comes twice is known by its index.
     let live = state.store.history().subscribe();
     let past = past(&state, &caller, &wanted).await?;
     let last = past.last().map(|event| event.index);
-    let future = stream::unfold(Following { state, caller, live, wanted, last }, next);
-    let lines = stream::iter(past).chain(future).map(|event| Ok::<_, Infallible>(line(&event)));
-    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
+    let following =
+        Following { state, caller, shown, live, wanted, last, tick: tokio::time::interval(ALIVE_EVERY) };
+    let items = stream::iter(past).map(Some).chain(stream::unfold(following, next));
+    let (kind, written): (_, fn(Option<&Event>) -> String) = match text("accept") {
+        Some("text/event-stream") => ("text/event-stream", server_sent),
+        Some(_) | None => ("application/x-ndjson", |event| event.map(line).unwrap_or_default()),
+    };
+    let texts =
+        items.map(move |item| written(item.as_ref())).filter(|text| std::future::ready(!text.is_empty()));
+    Ok(([(header::CONTENT_TYPE, kind)], Body::from_stream(texts.map(Ok::<_, Infallible>))).into_response())
+}
+
+/// A comment would keep the connection open too, but a page cannot see comments.
+fn server_sent(event: Option<&Event>) -> String {
+    match event {
+        Some(event) => format!("id: {}\ndata: {}\n", event.index.0, line(event)),
+        None => "event: alive\ndata: {}\n\n".to_owned(),
+    }
 }
 
 struct Following {
     state: ApiState,
     caller: Caller,
+    shown: Shown,
+    tick: Interval,
     live: broadcast::Receiver<Event>,
     wanted: Wanted,
     last: Option<LogIndex>,
 }
 
 impl Following {
-    /// The next event that is sent; `None` if there will be none.
-    async fn event(&mut self) -> Option<Event> {
-        // One that is too slow has missed some, and goes on with `after`.
-        match self.caller.reach {
-            Reach::Cluster => self.live.recv().await.ok(),
-            // Asked first, for what is there already is given out however late it is.
-            Reach::Tenant { until, .. } if Instant::now() < until => {
-                timeout_at(until, self.live.recv()).await.ok()?.ok()
-            }
-            Reach::Tenant { .. } => None,
-        }
-    }
-
     fn takes(&self, event: &Event) -> bool {
         self.wanted.matches(event)
             && self.last.is_none_or(|last| event.index > last)
@@ -129,11 +156,22 @@ impl Following {
     }
 }
 
-async fn next(mut following: Following) -> Option<(Event, Following)> {
+/// The next event, or `None` in its place each time that the caller's credentials were found to be still good.
+async fn next(mut following: Following) -> Option<(Option<Event>, Following)> {
     loop {
-        let event = following.event().await?;
-        if following.takes(&event) {
-            return Some((event, following));
+        let event = tokio::select! {
+            // One that is too slow has missed some, and goes on with `after`.
+            event = following.live.recv() => Some(event.ok()?),
+            _ = following.tick.tick() => None,
+        };
+        match (event, &following.caller.reach) {
+            (_, Reach::Tenant { until, .. }) if Instant::now() >= *until => return None,
+            (Some(event), _) if following.takes(&event) => return Some((Some(event), following)),
+            (Some(_), _) => {}
+            (None, _) => {
+                let goes_on = following.shown.is_still(&following.state, &following.caller).await;
+                return goes_on.then_some((None, following));
+            }
         }
     }
 }

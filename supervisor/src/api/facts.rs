@@ -261,7 +261,7 @@ impl Facts<'_> {
         found
     }
 
-    fn node_attention(&self, name: &NodeId, record: &NodeRecord) -> Option<String> {
+    pub(super) fn node_attention(&self, name: &NodeId, record: &NodeRecord) -> Option<String> {
         let mut what = vec![];
         let reasons = self.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
         let says_degraded = reasons.iter().any(|why| matches!(why, Waiting::Gray { .. }));

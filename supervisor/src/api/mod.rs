@@ -5,6 +5,7 @@
 //! stands behind without saying so.
 
 pub mod answers;
+mod board;
 mod boot;
 mod change;
 pub mod compare;
@@ -18,20 +19,26 @@ pub mod facts;
 mod fence_check;
 mod flight;
 mod gate;
+mod instance_console;
+mod instance_power;
 mod inventory;
 mod join;
+mod kept;
 mod members;
 mod openapi;
 mod operations;
+mod origin;
 pub mod overview;
 mod policy;
 mod power;
 mod problem;
+mod proof;
 mod providers;
 mod read;
 mod serve;
 mod spares;
 mod tenant;
+mod web;
 
 pub use boot::boot_router;
 pub(crate) use change::read_json;
@@ -42,8 +49,10 @@ pub(crate) use documents::WriteLock;
 pub use documents::{Amending, DryRun};
 pub use enrol::{HeartbeatAddress, JoinCode, NewBmc, NewJoinCode};
 pub use fence_check::NodeCheck;
+pub use instance_power::{InstancePower, PowerOrder};
 pub use inventory::{DifferenceLine, FieldLine, How, ProviderInventory, RemarkLine};
 pub(crate) use join::reply_to_joins;
+pub use kept::Kept;
 pub use members::{NewMember, Transfer};
 pub use openapi::description;
 pub use operations::OperationLine;
@@ -53,6 +62,9 @@ pub use problem::{Code, Problem};
 pub use providers::ProviderLine;
 pub use serve::{Peer, serve};
 pub use spares::SpareLine;
+pub use web::WebError;
+pub(crate) use web::console as web_console;
+pub use web::sign_in::ConsoleLink;
 
 use crate::auth::{Caller, Reach, Role, Tokens};
 use crate::clock;
@@ -60,7 +72,7 @@ use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::runtime::Question;
 use crate::seal::Seal;
-use crate::tenants::{self, Tenants};
+use crate::tenants::Tenants;
 use axum::extract::{DefaultBodyLimit, MatchedPath, Request, State};
 use axum::http::{HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
@@ -68,11 +80,11 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use axum::{Extension, Router, middleware};
 use policies::View;
+use proof::Shown;
 use raft_store::{BarrierError, Flight, Store};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
-use zeroize::Zeroizing;
 
 #[derive(Clone)]
 pub struct ApiState {
@@ -88,6 +100,7 @@ pub struct ApiState {
     pub tokens: Arc<Tokens>,
     pub tenants: Arc<Tenants>,
     pub config: Arc<Config>,
+    pub kept: Arc<Kept>,
 }
 
 /// All routes, with authentication, limits and metrics around them.
@@ -120,6 +133,9 @@ fn answered_here() -> Router<ApiState> {
         .route("/v1/events", get(events::list))
         .route("/v1/events/follow", get(events::follow))
         .route("/v1/heartbeat-address", get(enrol::heartbeat_address))
+        .route("/v1/me", get(web::sign_in::me))
+        .route("/v1/console-link", post(web::sign_in::link))
+        .route("/v1/refusals", get(board::refusals::list))
         .route("/v1/flight", get(flight::record))
 }
 
@@ -127,6 +143,11 @@ fn answered_here() -> Router<ApiState> {
 fn answered_by_leader() -> Router<ApiState> {
     Router::new()
         .route("/v1/status", get(read::status))
+        .route("/v1/overview", get(board::summary::overview))
+        .route("/v1/search/nodes", get(board::search::nodes))
+        .route("/v1/search/racks", get(board::search::racks))
+        .route("/v1/search/instances", get(board::search::instances))
+        .route("/v1/search/failovers", get(board::search::failovers))
         .route("/v1/nodes", get(read::nodes))
         .route("/v1/nodes/{name}", get(read::node).delete(change::delete_node))
         .route("/v1/nodes/{name}/check", get(fence_check::last_check).post(fence_check::start_check))
@@ -148,6 +169,11 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/instances/{name}/evacuate", post(change::evacuate))
         .route("/v1/instances/{name}/backup", post(change::backup))
         .route("/v1/instances/{name}/approve", post(change::approve))
+        .route("/v1/instances/{name}/power", get(instance_power::power_orders))
+        .route("/v1/instances/{name}/shutdown", post(instance_power::shut_down_instance))
+        .route("/v1/instances/{name}/start", post(instance_power::start_instance))
+        .route("/v1/instances/{name}/nmi", post(instance_power::interrupt_instance))
+        .route("/v1/instances/{name}/console", get(instance_console::read).post(instance_console::type_in))
         .route("/v1/instances/{name}/policy", get(policy::effective))
         .route("/v1/operations", get(operations::operations))
         .route("/v1/spares", get(spares::list))
@@ -246,21 +272,21 @@ pub const TENANT_TOKEN: &str = "x-auth-token";
 /// Which of several clouds gave it.
 pub const TENANT_PROVIDER: &str = "x-ha-provider";
 
-/// Lets a request through only with a caller whose role allows its method: reading needs `reader`, all else `operator`. Whoever
-/// shows a token of a cloud comes as its tenant, even with a certificate: of two names the one with less rights counts.
+/// Lets a request through only with a caller whose role allows its method: reading needs `reader`, all else `operator`.
 async fn authenticate(
     State(state): State<ApiState>,
     Extension(peer): Extension<Peer>,
     mut request: Request,
     next: Next,
 ) -> Response {
-    let caller = match (request.headers_mut().remove(TENANT_TOKEN), peer.caller) {
-        (Some(token), _) => tenant_caller(&state, &token, request.headers().get(TENANT_PROVIDER)).await,
-        (None, Some(caller)) => Ok(caller),
-        (None, None) => token_caller(&state.tokens, &request),
+    let admitted = match origin::check(&request)
+        .and_then(|()| Shown::take(&state, request.headers_mut(), peer.caller))
+    {
+        Ok(shown) => shown.proof.caller(&state).await.map(|caller| (caller, shown)),
+        Err(problem) => Err(problem),
     };
-    let caller = match caller.and_then(|caller| may(caller, &request)) {
-        Ok(caller) => caller,
+    let (caller, shown) = match admitted.and_then(|(caller, shown)| Ok((may(caller, &request)?, shown))) {
+        Ok(admitted) => admitted,
         Err(problem) => {
             // An unread body resets the HTTP/2 stream, and curl 7.88 then drops the answer. The answer is the same if reading fails.
             let (bytes, time) = REFUSED_BODY_MAX;
@@ -269,6 +295,7 @@ async fn authenticate(
         }
     };
     request.extensions_mut().insert(caller);
+    request.extensions_mut().insert(shown);
     next.run(request).await
 }
 
@@ -288,39 +315,6 @@ fn may(caller: Caller, request: &Request) -> Result<Caller, Problem> {
         Reach::Tenant { .. } => "ask the project's administrator for the role member",
     };
     Err(Problem::new(Code::NotAllowed, error, hint))
-}
-
-async fn tenant_caller(
-    state: &ApiState,
-    token: &HeaderValue,
-    provider: Option<&HeaderValue>,
-) -> Result<Caller, Problem> {
-    let denied = |why| tenant::denied(&why);
-    let token = Zeroizing::new(token.to_str().unwrap_or_default().to_owned());
-    // What is no text names no provider.
-    let named = provider.map(|name| name.to_str().unwrap_or_default());
-    let provider = state.store.read(|committed| tenants::cloud(committed, named)).map_err(denied)?;
-    state.tenants.caller(&provider, &token, clock::wall()).await.map_err(denied)
-}
-
-fn token_caller(tokens: &Tokens, request: &Request) -> Result<Caller, Problem> {
-    let unknown = || {
-        let hint = "send a client certificate signed by the cluster's CA, `Authorization: Bearer` with a token from \
-                    `ha-supervisord token create`, or `X-Auth-Token` with a Keystone token";
-        Problem::new(Code::NotAuthenticated, "not authenticated: credentials are missing or invalid", hint)
-    };
-    let shown = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let token = shown.and_then(|value| value.strip_prefix("Bearer ")).ok_or_else(unknown)?;
-    match tokens.caller(token.trim()) {
-        Ok(caller) => caller.ok_or_else(unknown),
-        Err(error) => {
-            tracing::error!(
-                error = policies::causes(&error),
-                "no token is accepted until the tokens file is repaired"
-            );
-            Err(unknown())
-        }
-    }
 }
 
 /// Answers 503 when a request takes longer than `request_time_max`; a stream of events has none, for only the time to

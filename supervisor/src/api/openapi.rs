@@ -4,6 +4,7 @@ use super::{
     answers, change, console, documents, enrol, events, explain, fence_check, flight, inventory, members,
     operations, policy, power, problem, providers, read, spares,
 };
+use super::{board, instance_console, instance_power, web};
 use axum::Json;
 use utoipa::OpenApi;
 
@@ -11,12 +12,29 @@ use utoipa::OpenApi;
 #[openapi(
     info(
         title = "Failover supervisor",
-        description = "Every request needs a client certificate signed by the cluster's CA, a bearer token, or X-Auth-Token with a Keystone token from a configured cloud. Keystone users are tenants and see only their own instances and failovers. Reads require the role reader; everything else requires operator (for tenants, the project role member). Requests that only the leader can serve are redirected to it with 307."
+        description = "Every request needs a client certificate signed by the cluster's CA, a bearer token, or X-Auth-Token with a Keystone token from a configured cloud. Keystone users are tenants and see only their own instances and failovers. Reads require the role reader; everything else requires operator (for tenants, the project role member). Requests that only the leader can serve are redirected to it with 307. The web console's listener takes only its session cookie, and asks the leader itself. A request with Origin or Sec-Fetch-Site changes something only as application/json from the same origin."
     ),
     paths(
         read::healthz,
         read::metrics,
         read::status,
+        board::summary::overview,
+        board::search::nodes,
+        board::search::racks,
+        board::search::instances,
+        board::search::failovers,
+        board::refusals::list,
+        web::sign_in::me,
+        web::sign_in::link,
+        web::sign_in::welcome,
+        web::sign_in::sign_in,
+        web::sign_in::sign_out,
+        instance_power::power_orders,
+        instance_power::shut_down_instance,
+        instance_power::start_instance,
+        instance_power::interrupt_instance,
+        instance_console::read,
+        instance_console::type_in,
         read::nodes,
         read::node,
         read::instances,

@@ -5,6 +5,7 @@
 //!
 //! Answers are not filtered one by one. They are made by the same functions as everybody's, from a state that has nothing else in it.
 
+use super::instance_power::Pause;
 use super::{Code, Problem};
 use crate::auth::{Caller, Reach};
 use crate::tenants::Denied;
@@ -32,6 +33,18 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("GET", "/v1/events", Own),
     ("GET", "/v1/events/follow", Own),
     ("GET", "/v1/flight", Closed),
+    ("GET", "/v1/me", Own),
+    ("POST", "/v1/console-link", Own),
+    // The web console's listener answers these before it knows a caller.
+    ("GET", "/v1/session", Closed),
+    ("POST", "/v1/session", Closed),
+    ("DELETE", "/v1/session", Closed),
+    ("GET", "/v1/refusals", Closed),
+    ("GET", "/v1/overview", Closed),
+    ("GET", "/v1/search/nodes", Closed),
+    ("GET", "/v1/search/racks", Closed),
+    ("GET", "/v1/search/instances", Own),
+    ("GET", "/v1/search/failovers", Own),
     ("GET", "/v1/status", Closed),
     ("GET", "/v1/nodes", Closed),
     ("GET", "/v1/nodes/{name}", Closed),
@@ -60,6 +73,12 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("POST", "/v1/instances/{name}/evacuate", Own),
     ("POST", "/v1/instances/{name}/approve", Own),
     ("POST", "/v1/instances/{name}/backup", Own),
+    ("GET", "/v1/instances/{name}/power", Own),
+    ("POST", "/v1/instances/{name}/shutdown", Own),
+    ("POST", "/v1/instances/{name}/start", Own),
+    ("POST", "/v1/instances/{name}/nmi", Own),
+    ("GET", "/v1/instances/{name}/console", Own),
+    ("POST", "/v1/instances/{name}/console", Own),
     ("GET", "/v1/instances/{name}/policy", Own),
     ("GET", "/v1/operations", Closed),
     ("GET", "/v1/spares", Closed),
@@ -109,7 +128,8 @@ pub(super) fn may_use(caller: &Caller, method: &Method, route: Option<&str>) -> 
 fn not_for_tenants(caller: &Caller) -> Problem {
     let error = format!("{} may not do this: only cluster operators can", caller.name);
     let hint = "tenants can use these commands on their own instances and failovers: `instance list` and `show`, \
-                `instance evacuate`, `instance backup`, `failover list`, `show`, `approve` and `cancel`, `explain`, \
+                `instance evacuate`, `backup`, `shutdown`, `start`, `reboot`, `nmi` and `console`, \
+                `failover list`, `show`, `approve` and `cancel`, `explain`, \
                 `events` and `policy effective`";
     Problem::new(Code::NotAllowed, error, hint)
 }
@@ -118,12 +138,17 @@ fn not_for_tenants(caller: &Caller) -> Problem {
 pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) -> Result<(), Problem> {
     let Reach::Tenant { tenant, .. } = &caller.reach else { return Ok(()) };
     match order {
-        Command::Evacuate { instance, .. }
-        | Command::Approve { instance, .. }
-        | Command::Backup { instance, .. } => {
-            let is_own = state.instances.get(instance).is_some_and(|record| owns(tenant, record));
-            let not_there = || Problem::not_there(&format!("instance {instance}"), "instance list");
-            is_own.then_some(()).ok_or_else(not_there)
+        // The old node would stay in maintenance, where nothing powers it off again (R3).
+        Command::Evacuate { instance: name, .. } => {
+            let is_paused =
+                state.nodes.get(&instance(state, caller, name)?.node).and_then(Pause::of).is_some();
+            let error = format!("{name} is shut down or has just started; nothing was changed");
+            let refusal =
+                Problem::new(Code::Rejected, error, "start it, and move it once it is protected again");
+            if is_paused { Err(refusal) } else { Ok(()) }
+        }
+        Command::Approve { instance: name, .. } | Command::Backup { instance: name, .. } => {
+            instance(state, caller, name).map(drop)
         }
         Command::Cancel { plan, .. } => {
             let is_own = state.plans.get(plan).is_some_and(|plan| moves_own(state, tenant, plan));
@@ -150,6 +175,20 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::TookOver { .. }
         | Command::Lead { .. } => Err(not_for_tenants(caller)),
     }
+}
+
+/// An instance, if it is this caller's to see.
+pub(super) fn instance<'a>(
+    state: &'a ClusterState,
+    caller: &Caller,
+    name: &InstanceId,
+) -> Result<&'a InstanceRecord, Problem> {
+    let is_seen = |record: &&InstanceRecord| match &caller.reach {
+        Reach::Cluster => true,
+        Reach::Tenant { tenant, .. } => owns(tenant, record),
+    };
+    let not_there = || Problem::not_there(&format!("instance {name}"), "instance list");
+    state.instances.get(name).filter(is_seen).ok_or_else(not_there)
 }
 
 fn owns(tenant: &TenantId, record: &InstanceRecord) -> bool {
@@ -180,6 +219,10 @@ pub(super) fn part(state: &ClusterState, view: &View, tenant: &TenantId) -> (Clu
     }
     for record in own.nodes.values_mut() {
         record.withheld = record.withheld.take().map(without_others);
+        // The node may have been another's before. The order that has paused it is about this instance, whoever gave it.
+        let pausing = Pause::of(record).and(record.errands.last()).map(|errand| errand.intent.token);
+        let own_name = format!("tenant/{tenant}/");
+        record.errands.retain(|it| it.order.by.starts_with(&own_name) || Some(it.intent.token) == pausing);
     }
     let plans = state.plans.values().filter(|plan| moves_own(state, tenant, plan));
     own.plans = plans.map(|plan| (plan.id, without_runners_up(plan))).collect();
@@ -234,7 +277,7 @@ fn without_runners_up(plan: &Plan) -> Plan {
 }
 
 /// A reason without what it says of others' spares and failovers.
-fn without_others(reason: Waiting) -> Waiting {
+pub(super) fn without_others(reason: Waiting) -> Waiting {
     match reason {
         Waiting::NoFittingSpare { .. } => Waiting::NoFittingSpare { missing: vec![] },
         Waiting::Draining { token, older: _ } => {
@@ -380,9 +423,14 @@ mod tests {
         let open = ROUTES.iter().filter(|(_, _, access)| *access == Own);
         let changing: Vec<&str> = open.filter(|it| it.0 != "GET").map(|it| it.1).collect();
         let own = [
+            "console-link",
             "instances/{name}/evacuate",
             "instances/{name}/approve",
             "instances/{name}/backup",
+            "instances/{name}/shutdown",
+            "instances/{name}/start",
+            "instances/{name}/nmi",
+            "instances/{name}/console",
             "failovers/{id}/cancel",
         ];
         assert_eq!(changing, own.map(|path| format!("/v1/{path}")));

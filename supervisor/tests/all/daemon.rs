@@ -122,6 +122,7 @@ impl Daemon {
             tokens: Arc::new(Tokens::open(home.tokens()).unwrap()),
             tenants: Arc::new(Tenants::new(Clouds::new(seal.clone()))),
             config: Arc::clone(&config),
+            kept: Arc::default(),
         };
         let listen: SocketAddr = config.member.api_socket().unwrap();
         let listener = tokio::net::TcpListener::bind(listen).await.unwrap();

@@ -1,0 +1,70 @@
+// The only place that speaks to the member.
+
+/** Longer than the member's own limit for a request. */
+const WAIT_MAX_MS = 15000;
+
+/** The API's error: `code`, `message` and `hint`. `unreachable` is the page's own code. */
+export class Refused extends Error {
+  constructor({ code, error, hint }) {
+    super(error);
+    Object.assign(this, { code, hint });
+  }
+}
+
+export const session = {
+  me: null,
+  /** Why the last answers are this member's own and not the leader's, if they are. */
+  leaderless: null,
+};
+export const isOwner = () => session.me.project !== null;
+export const mayOrder = () => session.me.role === 'operator';
+
+export async function send(method, path, body) {
+  const request = { method, signal: AbortSignal.timeout(WAIT_MAX_MS) };
+  if (method !== 'GET') Object.assign(request, { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) });
+  let response, answer;
+  try {
+    response = await fetch(path, request);
+    answer = await (response.headers.get('Content-Type') === 'application/json' ? response.json() : response.text());
+  } catch {
+    throw new Refused(method === 'GET'
+      ? { code: 'unreachable', error: 'this member does not answer', hint: 'check your network, or use another member' }
+      : { code: 'outcome_unknown', error: 'no answer came, so this may or may not have been done', hint: 'look at the events before you try again' });
+  }
+  if (response.ok) return answer;
+  throw new Refused(answer.code ? answer : { code: 'broken', error: `the member answered with status ${response.status}`, hint: 'see its log' });
+}
+
+export function withQuery(path, query) {
+  const given = Object.entries(query).filter(([, value]) => value);
+  return given.length ? `${path}?${new URLSearchParams(given)}` : path;
+}
+
+const answers = new Map();
+
+/** Reads, or returns what was read since the last `forget`. Without a leader it takes what this member knows. */
+export function get(path, query = {}) {
+  const url = withQuery(path, query);
+  if (!answers.has(url)) {
+    const answer = send('GET', url).catch((error) => {
+      if (!['no_quorum', 'not_yet'].includes(error.code)) throw error;
+      session.leaderless = error;
+      return send('GET', withQuery(path, { ...query, local: true }));
+    });
+    answer.catch(() => answers.delete(url));
+    answers.set(url, answer);
+  }
+  return answers.get(url);
+}
+
+/** The history changes only with an event, and is expensive to search. */
+export function forget({ history }) {
+  session.leaderless = null;
+  for (const url of answers.keys()) if (history || !/^\/v1\/(events|refusals)/.test(url)) answers.delete(url);
+}
+
+export async function row(list, name) {
+  const { rows } = await get(`/v1/search/${list}`, { name, limit: 1 });
+  if (!rows.length) throw new Refused({ code: 'not_there', error: `there is no ${list.slice(0, -1)} ${name}` });
+  return rows[0];
+}

@@ -1,0 +1,160 @@
+// The frame: who is signed in, which page is shown, and whether it is live.
+// A page is a function of the name in its address and of `view`, which holds what the reader has typed or chosen there.
+
+import { Refused, forget, get, isOwner, send, session } from './api.js';
+import { $, h, icon, show } from './dom.js';
+import { eventsPage } from './events.js';
+import { failoverPage, failoversPage, heldPage } from './failovers.js';
+import { instancePage } from './instance.js';
+import { instancesPage, nodesPage } from './lists.js';
+import { follow } from './live.js';
+import { mapPage } from './map.js';
+import { nodePage } from './node.js';
+import { problemText } from './orders.js';
+import { overviewPage, verdict } from './overview.js';
+import { crumb, head } from './parts.js';
+import { policiesPage, policyPage } from './policies.js';
+import { signIn } from './sign-in.js';
+import { cap, clock } from './words.js';
+
+const PAGES = new Map(Object.entries({
+  '': { title: 'Overview', list: overviewPage },
+  map: { title: 'Map', list: mapPage },
+  nodes: { title: 'Nodes', list: nodesPage, one: nodePage },
+  instances: { title: 'Instances', owners: 'Your servers', list: instancesPage, one: instancePage },
+  failovers: { title: 'Failovers', owners: 'Failovers', list: failoversPage, one: failoverPage },
+  events: { title: 'Events', owners: 'Events', list: eventsPage },
+  policies: { title: 'Policies', list: policiesPage, one: policyPage },
+  held: { one: heldPage },
+}));
+
+let view, overview;
+/** The number of the newest drawing that was begun, and of the one that is shown. */
+let begun = 0, shown = 0;
+/** When the last live answer came, and why none has come since. */
+let liveAt = null, trouble = null;
+
+function address() {
+  const [, section = '', name = ''] = location.hash.match(/^#\/([^/]*)\/?(.*)/) ?? [];
+  return isOwner() && !PAGES.get(section)?.owners ? ['instances', ''] : [section, name];
+}
+
+async function content(section, name) {
+  try {
+    const page = /^([a-z0-9][\w.-]*)?$/.test(name) && PAGES.get(section)?.[name ? 'one' : 'list'];
+    if (!page) throw new Refused({ code: 'not_there', error: 'there is no such page' });
+    return await page(name, view);
+  } catch (error) {
+    if (!['not_there', 'bad_request'].includes(error.code)) throw error;
+    return [crumb('', 'Start'), head(cap(error.message), 'It may have been deleted.')];
+  }
+}
+
+function banner() {
+  const { others } = session.me;
+  const offer = trouble.code === 'unreachable' && others.length > 0
+    && [' Other members: ', others.map((url) => [h('a', { href: `${url}/${location.hash}` }, new URL(url).host), ' '])];
+  const what = trouble === session.leaderless ? 'No leader answers. You see what this member last knew. '
+    : [problemText(trouble), liveAt && ` What you see is from ${clock(liveAt)} UTC. `];
+  return h('div', { class: 'banner' }, icon('warn', 'warn'), h('span', {}, h('b', {}, 'Not live. '), what, 'This page keeps trying.', offer));
+}
+
+function drawFrame() {
+  const { name, project, cluster } = session.me, [section] = address();
+  const [shape, tone, short] = overview ? verdict(overview) : [];
+  const critical = overview?.problems.filter(({ severity }) => severity === 'critical').length;
+  const signOut = () => send('DELETE', '/v1/session').then(() => location.reload(), (error) => { trouble = error; drawFrame(); });
+  show($('top'),
+    h('a', { class: 'brand cut', href: '#/' }, project ? `Project ${project}` : cluster),
+    h('a', { class: `verdict ${trouble ? 'rest' : tone}`, href: '#/', hidden: !short }, short && [icon(shape), h('span', {}, short)]),
+    h('span', { class: 'live', id: 'live' }, trouble ? [icon('no', 'bad'), h('b', { class: 'bad' }, 'Not live')]
+      : [icon('running', 'ok'), h('span', {}, 'Live', h('span', { class: 'long' }, `, ${clock(liveAt)} UTC`))]),
+    h('span', { class: 'who cut small muted' }, name),
+    h('button', { class: 'plain', onclick: signOut }, 'Sign out'));
+  show($('banner'), trouble && banner());
+  const tabs = [...PAGES].map(([to, page]) => [to, isOwner() ? page.owners : page.title]).filter(([, title]) => title);
+  $('nav').hidden = false;
+  show($('nav'), h('ul', {}, tabs.map(([to, title]) => h('li', {}, h('a', { href: `#/${to}`, 'aria-current': to === section ? 'page' : null },
+    title, !to && critical > 0 && h('span', { class: 'n bad' }, critical, h('span', { class: 'vh' }, ' critical')))))));
+}
+
+/** Returns whether the page is live. If it is not, what it had stays. */
+async function draw() {
+  const mine = ++begun, drawn = view;
+  try {
+    const [body, summary] = await Promise.all([content(...address()), !isOwner() && get('/v1/overview')]);
+    if (mine < shown || drawn !== view || !session.me) return true;
+    [shown, overview, trouble] = [mine, summary || null, session.leaderless];
+    if (!trouble) liveAt = overview?.now ?? Date.now();
+    if (!view.isShown) $('main').replaceChildren();
+    show($('main'), body);
+    const heading = $('main').querySelector('h1');
+    document.title = `${heading.textContent} · ${session.me.cluster}`;
+    if (!view.isShown && view.takesFocus) {
+      scrollTo(0, 0);
+      heading.focus({ preventScroll: true });
+    }
+    view.isShown = true;
+  } catch (error) {
+    if (!session.me) return true;
+    if (error.code === 'not_authenticated') {
+      // Nothing of the ended session stays in the page.
+      session.me = null;
+      location.reload();
+      return true;
+    }
+    if (!(error instanceof Refused)) reportError(error);
+    trouble = error;
+  }
+  drawFrame();
+  return !trouble;
+}
+
+async function refresh(what) {
+  if (!session.me) return true;
+  forget(what);
+  // A role may be taken away, and another tab may sign in as somebody else.
+  const me = await get('/v1/me').catch(() => session.me);
+  if (JSON.stringify(me) !== JSON.stringify(session.me)) location.reload();
+  return draw();
+}
+
+function open(takesFocus) {
+  view = { q: '', pages: [], takesFocus, set(changes) { Object.assign(this, changes); draw(); } };
+  forget({ history: false });
+  return draw();
+}
+
+/** The code leaves the address before anything else happens, so that it is in no history. */
+async function redeem() {
+  const [, code] = location.hash.match(/^#code=(.*)/) ?? [];
+  if (!code) return null;
+  history.replaceState(null, '', '#/');
+  return send('POST', '/v1/session', { code });
+}
+
+async function start() {
+  let refusal;
+  const note = (error) => { refusal = error; };
+  const me = await redeem().catch(note);
+  const welcome = me ? { me } : await send('GET', '/v1/session').catch(note);
+  session.me = welcome?.me;
+  if (!session.me) return show($('main'), signIn(welcome?.clouds ?? [], refusal));
+  await open(false);
+  follow(refresh, () => {
+    trouble = new Refused({ code: 'unreachable', error: 'this member has been silent for 12 s' });
+    drawFrame();
+  });
+}
+
+$('skip').onclick = (event) => { event.preventDefault(); $('main').focus(); };
+addEventListener('hashchange', () => {
+  if (location.hash.startsWith('#code=')) location.reload();
+  else if (session.me) open(true);
+});
+addEventListener('keydown', (event) => {
+  if (event.key !== '/' || !$('search') || $('dialog').open || event.target.matches('input, select')) return;
+  event.preventDefault();
+  $('search').focus();
+});
+start();

@@ -1,0 +1,176 @@
+// What was moved and why, and what was deliberately left alone.
+
+import { get, isOwner, row } from './api.js';
+import { h } from './dom.js';
+import { orderButton } from './orders.js';
+import { NEXT_STEPS, commonCause } from './overview.js';
+import { button, check, checks, crumb, evidence, failoverTable, head, link, nodeLink, pager, pairs, panel, stack, table } from './parts.js';
+import { split, waterfall } from './waterfall.js';
+import { CAUSES, because, cap, clock, day, downtime, many, moment, outcome, sentence, silence, took, variant, why } from './words.js';
+
+/** A failover that is stuck tries again for ever. */
+const TRIES_SHOWN_MAX = 3;
+const REFUSALS_SHOWN_MAX = 50;
+
+const refusal = ({ node, at, reasons, verdict, end }) => h('li', {}, h('details', {},
+  h('summary', {}, `${moment(at)}, ${node}: `, sentence(reasons.at(-1))),
+  pairs(['Node', nodeLink(node)], ['Evidence', verdict ?? 'no longer in the history'],
+    ['Reasons', reasons.map((text) => h('p', {}, sentence(text)))], ['End', `${moment(end.at)}: ${end.text}`])));
+
+export async function failoversPage(_, view) {
+  const [moved, down, refusals] = await Promise.all([
+    get('/v1/search/failovers', { after: view.pages.at(-1) }),
+    get('/v1/search/instances', { state: 'down' }),
+    isOwner() ? [] : get('/v1/refusals'),
+  ]);
+  const held = down.rows.filter(({ failover }) => !failover?.stuck);
+  const past = refusals.filter(({ end }) => end).slice(0, REFUSALS_SHOWN_MAX);
+  return [
+    head('Failovers', 'What was moved and why, and what was deliberately left alone. Times are UTC.'),
+    h('div', { hidden: !held.length }, panel('Down, and not moved', down.next && link('instances', 'all'), table([
+      ['Since', (it) => moment(it.since), 'muted nowrap wide'],
+      ['Instance', (it) => link(isOwner() ? `instances/${it.name}` : `held/${it.node}`, it.name), 'name'],
+      ['Why nothing was done', (it) => sentence(why(it.reasons[0])), 'name'],
+    ], held))),
+    panel('Moved', null, failoverTable(moved.rows), pager(moved.next, view)),
+    past.length > 0 && panel('Left alone earlier', null, h('ol', { class: 'records' }, past.map(refusal))),
+  ];
+}
+
+const STEPS = {
+  shut_down: ({ node }) => `Ask ${node} to shut down`,
+  diagnose: ({ node }) => `Ask the BMC why ${node} died`,
+  interrupt: () => 'Ask for a crash dump',
+  power_off: ({ node }) => `Switch off ${node}`,
+  revoke: ({ volume }) => `Take volume ${volume} away`,
+  close_port: ({ port }) => `Close switch port ${port}`,
+  snapshot: ({ volume }) => `Snapshot of ${volume}`,
+  attach: ({ volume }) => `Give volume ${volume}`,
+  open_port: ({ port, vlan }) => `Open switch port ${port}, VLAN ${vlan}`,
+  attach_vif: ({ vif }) => `Attach port ${vif}`,
+  set_boot: ({ node }) => `Set what ${node} starts from`,
+  power_on: ({ node }) => `Switch on ${node}`,
+};
+const stepName = (action) => STEPS[action.do]?.(action) ?? cap(action.do.replaceAll('_', ' '));
+
+function phaseOf(action, from) {
+  if (action.node === from) return action.do === 'shut_down' ? 'planned' : 'fenced';
+  return action.do.startsWith('power_') ? 'started' : 'moved';
+}
+
+function steps({ intents, decision }) {
+  const tries = new Map();
+  for (const intent of intents) tries.set(stepName(intent.action), [...(tries.get(stepName(intent.action)) ?? []), intent]);
+  return [...tries].flatMap(([name, all]) => all.map(({ action, at, end }, before) => ({
+    isStep: true, name: all.length > 1 ? `${name}, try ${before + 1}` : name, phase: phaseOf(action, decision.from), from: at, to: end?.[1], result: outcome(end, false),
+  })).slice(-TRIES_SHOWN_MAX));
+}
+
+const judged = ({ dead, needed }) => [null, null, `reported down by ${dead}; ${needed} required`];
+
+function phases({ at, decision, entered, proof }, downSince) {
+  const times = Object.fromEntries(entered), over = times.done ?? times.cancelled ?? times.replaced;
+  const judgedAt = Math.min(at, downSince + silence(decision.evidence));
+  return [
+    downSince < at && { phase: 'seen', name: 'No heartbeat', from: downSince, to: judgedAt, result: judged(decision.evidence) },
+    { phase: 'planned', name: 'Plan', from: judgedAt, to: times.fencing ?? over, result: [null, null, decision.spare && `${decision.spare} reserved`] },
+    { phase: 'fenced', name: 'Fence', from: times.fencing, to: times.moving ?? over, result: proof ? ['ok', 'yes', 'proven to be cut off'] : times.fencing && ['bad', 'no', 'not proven yet'] },
+    decision.spare && { phase: 'moved', name: 'Move', from: times.moving, to: times.starting ?? over, result: times.starting && ['ok', 'yes', `volumes and ports are on ${decision.spare}`] },
+    decision.spare && { phase: 'started', name: 'Start', from: times.starting, to: over, result: times.done && ['ok', 'yes', `${decision.spare} answers`] },
+  ].filter(Boolean);
+}
+
+function proofs({ intents, proof, decision }) {
+  const cuts = intents.filter(({ action }) => action.node === decision.from && ['power_off', 'revoke', 'close_port'].includes(action.do));
+  const newest = new Map(cuts.map((intent) => [stepName(intent.action), intent]));
+  const [accepted, values] = proof ? variant(proof.accepted) : [];
+  return checks(
+    [...newest].map(([name, { end, token }]) => {
+      const [tone, shape, text] = outcome(end);
+      return check(shape, tone, h('b', {}, `${name}: `), text, h('span', { class: 'muted' }, ` (log entry ${token})`));
+    }),
+    accepted === 'operator_and_isolation' && check('person', 'ok', `${values.by} confirmed that it is off: ${values.reason}`),
+    accepted === 'isolation_alone' && check('warn', 'warn', `The policy accepts isolation without a confirmed power-off; it tried for ${values.tried}.`),
+    !newest.size && check('dot', 'rest', 'Nothing was done yet.'));
+}
+
+function story(line, plan, needsWord) {
+  const { instance, from, spare, cause, phase, stuck, down_since, reasons } = line;
+  const what = `${from} ${CAUSES[cause]}.`, since = `${day(down_since)}, ${clock(down_since)} UTC`;
+  if (phase === 'done') return instance ? [`${instance} moved from ${from} to ${spare}`, `${since}. Down for ${downtime(line)}. ${what}`] : [`${from} was fenced`, `${since}. ${what}`];
+  if (phase === 'cancelled') return [`The failover of ${instance ?? from} was called off`, `${since}. Nothing was done.`];
+  if (phase === 'replaced') return [`${spare} did not take over ${instance}`, `${since}. A later failover went on with another spare.`];
+  if (needsWord && stuck) {
+    const next = isOwner() ? '' : ` Make sure that ${from} is off (pull its power cords), then say so.`;
+    return [`${instance ? `${instance} is down: ` : ''}${from} could not be fenced`, [`Since ${since}. `, because(needsWord), next]];
+  }
+  if (stuck) return [`The failover of ${instance ?? from} is stuck`, [`Since ${since}. `, sentence(`Reason: ${plan.stuck}.`), ' It goes on by itself once that is fixed.']];
+  return [instance ? `${instance} is moving from ${from} to ${spare}` : `${from} is being fenced`, [`Since ${since}. ${what} `, reasons[0] && sentence(`${cap(why(reasons[0]))}.`)]];
+}
+
+export async function failoverPage(id) {
+  const [{ plan, now }, line] = await Promise.all([get(`/v1/failovers/${id}`), row('failovers', id)]);
+  const { instance, from, spare, gates, runners_up, policy } = plan.decision;
+  const isOver = ['done', 'cancelled', 'replaced'].includes(plan.phase), begin = line.down_since, end = isOver ? plan.entered.at(-1)[1] : now;
+  const parts = phases(plan, begin), all = steps(plan);
+  const needsWord = !isOver && line.reasons.find(({ code }) => code === 'power_proof_missing');
+  const told = plan.intents.flatMap((intent) => intent.end?.[0].done?.diagnosed ?? []);
+  return [
+    crumb('failovers', 'Failovers'),
+    head(...story(line, plan, needsWord),
+      needsWord && !isOwner() && orderButton('confirm-off', from, { class: 'main' }), plan.phase === 'reserved' && orderButton('cancel', id),
+      instance && button(`instances/${instance}`, 'Instance'), !isOwner() && button(`nodes/${from}`, 'Node')),
+    plan.phase === 'done' && panel('Where the time went', `${took(end - begin)} in all`, split(parts, begin, end)),
+    panel('Step by step', null, waterfall(parts.flatMap((part) => [part, ...all.filter((step) => step.phase === part.phase)]), begin, end)),
+    h('div', { class: 'cols' },
+      stack(
+        plan.decision.cause !== 'ordered' && panel(`Why ${from} counted as down`, null, evidence(plan.decision.evidence)),
+        !isOwner() && panel('What was checked before acting', `policy ${policy[0]}`, checks(gates.map(({ name, found }) => check('yes', 'ok', h('b', {}, `${cap(name)}: `), found))))),
+      stack(
+        panel(`Proof that ${from} can do no harm`, null, proofs(plan)),
+        runners_up.length > 0 && panel('Other spares', `${spare} was taken`, checks(runners_up.map(([name, text]) => check('spare', 'rest', h('b', {}, `${name}: `), text)))),
+        told.length > 0 && panel(`What the BMC of ${from} told`, null, h('ul', { class: 'pad small' }, told.map((text) => h('li', {}, text)))))),
+  ];
+}
+
+function remedies(reason, node, instance, policy, group) {
+  const move = ['Or move this one now', `Do that if you know that ${node} itself is broken. It is fenced first.`, orderButton('evacuate', instance)];
+  const repair = [`Or repair ${node}`, `If it comes back, ${instance} simply goes on.`];
+  if (reason?.code === 'hold') {
+    return [['Look for the common cause', group?.count > 1 ? commonCause(group.common) : 'Check what the failed nodes share.'],
+      ['Then it goes on by itself', `Once no more than ${reason.values.max} nodes are down, the rest are fenced and moved.`], move,
+      ['Or raise the limit', 'The policy’s page shows first what that would begin.', button(`policies/${policy}`, 'Policy')]];
+  }
+  if (reason?.code === 'no_fitting_spare') return [['Add a spare that fits', 'The move then begins by itself.'], repair];
+  if (reason?.code === 'approval') return [['Approve the move', NEXT_STEPS.approval, orderButton('approve', instance, { class: 'main' })], repair];
+  return [['Remove the obstacle', NEXT_STEPS[reason?.code] ?? sentence(cap(why(reason)))], move, repair];
+}
+
+export async function heldPage(name) {
+  const [{ record, now, policy }, node, overview] = await Promise.all([get(`/v1/nodes/${name}`), row('nodes', name), get('/v1/overview')]);
+  const line = node.instance && await row('instances', node.instance);
+  if (node.failover || line?.condition !== 'down') {
+    return [crumb('failovers', 'Failovers'), head(`${name} is not waiting any more`, null,
+      node.failover && button(`failovers/f${node.failover}`, 'Its failover'), button(`nodes/${name}`, 'Node'))];
+  }
+  const [reason] = line.reasons, begin = record.judged - silence(record.evidence);
+  const group = overview.problems.find((it) => it.code === 'down' && it.reason?.code === reason?.code);
+  const caution = reason?.code === 'hold' && ' So many failures at once are more often the network or the power than the servers.';
+  return [
+    crumb('failovers', 'Failovers'),
+    head(`${line.name} is down, and was not moved`, [`Down since ${moment(begin)} UTC on ${name}. `, because(reason), caution],
+      button(`instances/${line.name}`, 'Instance'), button(`nodes/${name}`, 'Node')),
+    h('div', { class: 'cols' },
+      panel('What to do', null, h('ol', { class: 'todo bare' }, remedies(reason, name, line.name, policy, group).map(([title, text, action]) => h('li', {},
+        h('div', {}, h('h3', {}, title), h('p', { class: 'muted' }, text)), h('div', { class: 'acts' }, action))))),
+      stack(
+        panel(`Why ${name} counts as down`, moment(record.judged), evidence(record.evidence)),
+        group?.count > 1 && panel('Down for the same reason', many(group.count, 'node'),
+          table([['Node', (it) => link(`held/${it.node}`, it.node), 'name'], ['Instance', (it) => it.instance, 'name']], group.about)))),
+    panel('Step by step', null, waterfall([
+      { phase: 'seen', name: 'No heartbeat', from: begin, to: record.judged, result: judged(record.evidence) },
+      { phase: 'planned', name: 'Plan', from: record.judged, result: ['bad', 'no', sentence(`stopped: ${why(reason)}`)] },
+      ...['Fence', 'Move', 'Start'].map((phase) => ({ name: phase, result: [null, null, 'not begun'] })),
+    ], begin, now)),
+  ];
+}

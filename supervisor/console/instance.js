@@ -1,0 +1,108 @@
+// One instance, for its owner too: where it runs, why it moved, its console, and orders.
+
+import { get, isOwner, mayOrder, row, send } from './api.js';
+import { h } from './dom.js';
+import { orderButton, problemText } from './orders.js';
+import { answer, crumb, empty, head, history, link, nodeLink, pairs, panel, search, stack, state, table } from './parts.js';
+import { CAUSES, CONDITIONS, because, downtime, moment, outcome } from './words.js';
+
+const EVENTS_MAX = 12;
+const ORDERS = { shutdown: 'Shut down', start: 'Start', nmi: 'NMI', 'power-off': 'Power off' };
+
+function protection({ protected: isProtected, node, spare, reasons }, { paused }) {
+  if (isProtected) return `It is protected: if ${node} fails, it starts on ${spare ?? 'other hardware'} by itself.`;
+  if (paused?.until) return `It was just started, and is protected again from ${moment(paused.until)} UTC.`;
+  if (paused) return `${paused.by} shut it down at ${moment(paused.at)} UTC. It is not moved until somebody starts it.`;
+  return ['It is not protected. ', because(reasons[0])];
+}
+
+function status(line, power) {
+  const { condition, node, since, failover, reasons } = line;
+  const [shape, tone, word] = CONDITIONS[condition];
+  const isMoving = failover && !['done', 'cancelled', 'replaced'].includes(failover.phase);
+  const details = failover && [' ', link(`failovers/f${failover.id}`, 'What happened')];
+  const title = (text) => h('h2', {}, text);
+  if (isMoving) {
+    return answer(shape, failover.stuck ? 'bad' : 'warn', title(failover.stuck ? 'Down: its move is stuck' : `Moving to ${failover.spare}`),
+      `${failover.from} ${CAUSES[failover.cause]}. `, failover.stuck && because(failover.reasons.find(({ code }) => code === 'power_proof_missing') ?? failover.reasons[0]), details);
+  }
+  if (condition === 'down') {
+    return answer(shape, tone, title('Down'), `${node} failed at ${moment(since)} UTC, and it was not moved. `, because(reasons[0]), ' ',
+      !isOwner() ? link(`held/${node}`, 'What to do') : reasons[0]?.code !== 'approval' && 'Ask the operators.');
+  }
+  const moved = failover?.phase === 'done'
+    && [` It moved here at ${moment(failover.back_at)} UTC after ${downtime(failover)} of downtime, because ${failover.from} ${CAUSES[failover.cause]}.`, details];
+  return answer(shape, tone === 'ok' && line.protected ? 'ok' : 'warn', title(`${word} on ${node}`), protection(line, power), moved);
+}
+
+function actions({ name, condition, reasons }, { paused, orders }, backupsKept) {
+  const isUp = ['running', 'degraded', 'unknown'].includes(condition), isBusy = orders.some((it) => !it.done && !it.trouble);
+  const offered = [
+    reasons[0]?.code === 'approval' && condition === 'down' && ['approve', 'Lets it start on other hardware.', true],
+    ['start', 'Switches it on after a shutdown.', paused && !paused.until && !isBusy],
+    ['restart', 'Shuts it down cleanly and starts it.', isUp && !isBusy],
+    ['shutdown', 'Shuts it down cleanly and leaves it off.', (isUp || ['starting', 'stopping'].includes(condition)) && !isBusy],
+    ['backup', backupsKept ? `Snapshots its volumes. The last ${backupsKept} are kept.` : 'Its policy keeps no backups.', backupsKept && condition !== 'moving'],
+    ['evacuate', 'Switches it off and starts it on other hardware.', condition !== 'moving' && !paused],
+    ['nmi', 'Makes its kernel write a crash dump.', (isUp || condition === 'starting') && !isBusy],
+  ];
+  return h('ul', { class: 'acts-list' }, offered.filter(Boolean).map(([kind, text, isPossible]) => h('li', {},
+    h('p', { class: 'small muted' }, text), orderButton(kind, name, { disabled: !isPossible }))));
+}
+
+function consoleLog(name, log, view) {
+  if (typeof log !== 'string') return panel('Console', null, h('p', { class: 'pad muted' }, log));
+  const lines = log.split('\n').filter((line) => line.toLowerCase().includes(view.q.toLowerCase()));
+  return panel('Console', h('a', { href: `/terminal/#${name}`, target: '_blank' }, 'Open terminal'),
+    h('div', { class: 'tools' }, search('Find in the log', view)),
+    h('pre', { class: 'term', tabindex: 0, role: 'log', 'aria-label': `Console of ${name}` },
+      h('span', {}, lines.join('\n') || (log ? 'No line has this text.' : 'Nothing was written yet.'))));
+}
+
+function readLog(name, power) {
+  if (!mayOrder()) return ['A console can show secrets, so your role may not read it.'];
+  if (!power.console) return ['The console of its node is not captured.'];
+  return send('GET', `/v1/instances/${name}/console?plain=true`).catch(problemText);
+}
+
+function ended(isOver, trouble) {
+  if (trouble) return [state('no', 'bad', 'failed'), h('p', { class: 'small muted' }, trouble)];
+  return isOver ? state('yes', 'ok', 'done') : state('moving', 'busy', 'under way');
+}
+
+function orderList(power, backups) {
+  const ofBackup = ({ id, order, actions: volumes, intents }) => {
+    const ends = intents.filter(({ end }) => end).map(({ end }) => outcome(end));
+    return { what: `Backup ha-b${id}`, order, result: ended(ends.length === volumes.length, ends.find(([tone]) => tone === 'bad')?.[2]) };
+  };
+  const all = [...power.orders.map((it) => ({ ...it, what: ORDERS[it.what], result: ended(it.done, it.trouble) })), ...backups.map(ofBackup)];
+  if (!all.length) return empty('No orders yet');
+  return table([
+    ['When', (it) => moment(it.order.at), 'nowrap muted wide'],
+    ['Order', ({ what, order }) => [h('b', {}, what), `: ${order.reason}`, h('p', { class: 'small muted' }, `by ${order.by}`)], 'name'],
+    ['Result', (it) => it.result, 'name'],
+  ], all.sort((one, other) => other.order.at - one.order.at));
+}
+
+export async function instancePage(name, view) {
+  const [{ record }, line, power, { events }, { policy }] = await Promise.all([
+    get(`/v1/instances/${name}`), row('instances', name), get(`/v1/instances/${name}/power`), get('/v1/events', { about: `instance/${name}`, limit: EVENTS_MAX }),
+    get(`/v1/instances/${name}/policy`),
+  ]);
+  const { networks = [], volumes = [], boot } = record.instance;
+  return [
+    crumb('instances', isOwner() ? 'Your servers' : 'Instances'),
+    head(name),
+    status(line, power),
+    h('div', { class: 'cols wide-left' },
+      stack(consoleLog(name, await readLog(name, power), view), panel('Orders', null, orderList(power, record.backups ?? [])), panel('History', null, history(events))),
+      stack(mayOrder() && panel('Actions', null, actions(line, power, policy.backups?.kept)), panel('Details', null, pairs(
+        ['Node', nodeLink(line.node)],
+        line.spare && ['Spare', nodeLink(line.spare)],
+        ['Policy', isOwner() ? line.policy : link(`policies/${line.policy}`, line.policy)],
+        line.project && ['Project', line.project],
+        ...networks.map(({ vif, vlan, mac }) => (vif ? ['Port', vif] : [`VLAN ${vlan}`, mac])),
+        ...volumes.map(({ volume }, at) => [at ? 'Volume' : 'Root volume', volume]),
+        boot && ['Starts from', boot.image])))),
+  ];
+}

@@ -1,0 +1,53 @@
+// Says when to read again: after each event, and every five seconds, because beliefs change without one.
+// Tabs share one HTTP/2 connection, and a hidden tab has no stream.
+
+const PAUSE_MS = 400;
+const RETRY_MS = 1000;
+/** The member sends `alive` every 5 s. */
+const SILENCE_MAX_MS = 12000;
+
+/** `refresh({ history })` reads and draws, and returns whether that worked. `onSilence` is told when the stream is mute. */
+export function follow(refresh, onSilence) {
+  let stream, timer, isRunning = false, isDue = false, hasEvents = false;
+
+  async function wake(history) {
+    isDue = true;
+    hasEvents ||= history;
+    if (isRunning) return;
+    isRunning = true;
+    while (isDue && !document.hidden) {
+      const asked = { history: hasEvents };
+      // What the leader believes follows an event by a moment, so an event is followed by two readings.
+      [isDue, hasEvents] = [hasEvents, false];
+      const worked = await refresh(asked);
+      isDue ||= !worked;
+      await new Promise((go) => setTimeout(go, worked ? PAUSE_MS : RETRY_MS));
+    }
+    isRunning = false;
+  }
+
+  function expect() {
+    clearTimeout(timer);
+    timer = setTimeout(() => { onSilence(); connect(); }, SILENCE_MAX_MS);
+  }
+
+  function connect() {
+    stream?.close();
+    clearTimeout(timer);
+    if (document.hidden) return;
+    stream = new EventSource('/v1/events/follow?limit=1');
+    stream.onopen = stream.onmessage = () => wake(true);
+    stream.addEventListener('alive', () => { expect(); wake(false); });
+    // A browser gives up by itself once a member has answered with an error.
+    stream.onerror = () => {
+      stream.close();
+      clearTimeout(timer);
+      timer = setTimeout(connect, RETRY_MS);
+      wake(false);
+    };
+    expect();
+  }
+
+  document.addEventListener('visibilitychange', connect);
+  connect();
+}

@@ -1,0 +1,46 @@
+// What runs where, and where it would go.
+
+import { get } from './api.js';
+import { h, icon } from './dom.js';
+import { chips, empty, head, instanceLink, nodeLink, panel, search, stack } from './parts.js';
+import { CONDITIONS, many, number, sum } from './words.js';
+
+function slot(node, picked, view) {
+  const [shape, tone, word] = CONDITIONS[node.condition];
+  const isTarget = picked?.spare === node.name, isBare = node.condition === 'running' && !node.spare;
+  const note = isTarget ? 'would take over' : isBare ? 'no spare' : node.condition === 'running' && `→ ${node.spare}`;
+  return h('button', {
+    class: `slot ${tone === 'bad' ? 'bad' : isBare ? 'warn' : ''} ${isTarget ? 'target' : ''}`, 'aria-pressed': picked === node,
+    onclick: () => view.set({ picked: picked === node ? null : node.name }),
+  }, icon(shape, tone), h('b', { class: 'cut' }, node.condition === 'moving' ? `for ${node.instance}` : node.instance ?? word),
+  h('span', { class: `small ${tone}` }, node.instance && node.condition !== 'running' && word),
+  h('span', { class: 'on' }, h('span', { class: 'cut' }, node.name), h('span', { class: 'cut' }, note)));
+}
+
+function told({ name, instance, spare, condition }) {
+  if (!instance || condition !== 'running') return [nodeLink(name), `: ${CONDITIONS[condition][2].toLowerCase()}. `, instance && instanceLink(instance)];
+  return ['If ', nodeLink(name), ' fails, ', instanceLink(instance), spare ? [' starts on ', nodeLink(spare), '.'] : ' stays down.'];
+}
+
+export async function mapPage(_, view) {
+  const { rows: racks, counts, matched } = await get('/v1/search/racks', { q: view.q, state: view.state, name: view.rack });
+  const unfolded = racks.filter((rack) => rack.rows.length), folded = racks.filter((rack) => !rack.rows.length);
+  const picked = unfolded.flatMap((rack) => rack.rows).find((node) => node.name === view.picked);
+  const rackPanel = ({ name, nodes, spares, rows }) => h('section', { class: 'panel rack' },
+    h('header', {}, h('h2', {}, name ? `Rack ${name}` : 'No rack given'), h('span', { class: 'end small muted' },
+      `${rows.length < nodes ? `${rows.length} of ` : ''}${many(nodes, 'node')}, ${spares ? many(spares, 'spare') : 'no spare'}`)),
+    rows.map((node) => slot(node, picked, view)));
+  const rackButton = ({ name, nodes }) => (name
+    ? h('button', { class: 'cut', onclick: () => { view.set({ rack: name }); scrollTo(0, 0); } }, `${name} · ${nodes}`)
+    : h('a', { href: '#/nodes' }, `no rack · ${nodes}`));
+  return [
+    head('Map'),
+    h('div', { class: 'row' }, search('Find instance, node or rack', view), chips(counts, view)),
+    stack(
+      h('p', { class: 'panel picked', role: 'status' }, picked ? told(picked) : h('span', { class: 'muted' }, 'Choose an instance to see which spare would take over.')),
+      unfolded.length > 0 && h('div', { class: 'racks' }, unfolded.map(rackPanel)),
+      folded.length > 0 && panel('Folded racks', racks.length < matched ? `${number(matched - racks.length)} more: search for them` : many(folded.length, 'rack'),
+        h('div', { class: 'pad minis' }, folded.map(rackButton))),
+      !racks.length && h('div', { class: 'panel' }, sum(counts) ? empty('Nothing matches', 'Clear the search or the filter.') : empty('No nodes yet', 'Add one with hactl node add.'))),
+  ];
+}

@@ -1,0 +1,167 @@
+// Orders: always with a reason, and with a typed name or serial number where they cannot be taken back. None is sent twice.
+
+import { Refused, isOwner, mayOrder, send } from './api.js';
+import { $, h, show } from './dom.js';
+import { cap, sentence } from './words.js';
+
+const LOOK_AGAIN_MS = 1000;
+
+const ofInstance = (name, verb) => ({ path: `/v1/instances/${name}/${verb}`, instance: name });
+const ofNode = (name, verb) => ({ path: `/v1/nodes/${name}/${verb}`, node: name });
+
+const ORDERS = {
+  backup: (name) => ({
+    ...ofInstance(name, 'backup'), label: 'Back up', title: `Back up ${name}?`,
+    what: ['Each volume gets a snapshot on the same storage. It keeps running.', 'A snapshot holds what a sudden loss of power would leave.'],
+  }),
+  shutdown: (name) => ({
+    ...ofInstance(name, 'shutdown'), label: 'Shut down', title: `Shut down ${name}?`, typed: true,
+    what: ['Its operating system is asked to shut down.', 'It stays off, and is not moved, until somebody starts it.'],
+  }),
+  start: (name) => ({
+    ...ofInstance(name, 'start'), label: 'Start', title: `Start ${name}?`,
+    what: ['It is switched on.', 'It is protected again once the time that its policy allows for a start is over.'],
+  }),
+  restart: (name) => ({
+    ...ofInstance(name, 'shutdown'), label: 'Restart', title: `Restart ${name}?`, typed: true, andThen: startWhenOff,
+    what: ['It is shut down cleanly, then started.', 'Keep this page open until then, or it stays off.'],
+  }),
+  nmi: (name) => ({
+    ...ofInstance(name, 'nmi'), label: 'Send NMI', title: `Send an NMI to ${name}?`, typed: true,
+    what: ['Its kernel stops at once and writes a crash dump, if it is set up to.', 'Then it counts as failed and starts on other hardware.'],
+  }),
+  evacuate: (name) => ({
+    ...ofInstance(name, 'evacuate'), label: 'Move', title: `Move ${name} to other hardware?`, typed: true,
+    what: ['It is switched off without a clean shutdown, and starts on a spare with the same networks and volumes.'],
+  }),
+  approve: (name) => ({
+    ...ofInstance(name, 'approve'), label: 'Approve', title: `Approve the move of ${name}?`,
+    what: ['Its node is fenced, and it starts on the spare.'],
+  }),
+  cancel: (id) => ({
+    path: `/v1/failovers/${id}/cancel`, label: 'Call off', title: `Call off failover ${id}?`,
+    what: ['The instance stays where it is, even if it is down.'],
+  }),
+  'confirm-off': (name) => ({
+    ...ofNode(name, 'confirm-off'), label: 'It is off', title: `Is ${name} really off?`, typed: true,
+    what: ['Say so only if you have seen it: all power cords pulled, or no light on it.', 'If it still runs, two servers may write to one volume and destroy its data.'],
+  }),
+  fence: (name) => ({
+    ...ofNode(name, 'fence'), label: 'Fence', title: `Fence ${name}?`, typed: true,
+    what: ['It is switched off and cut off from its volumes and networks.', 'Its instance starts on a spare.'],
+  }),
+  drain: (name) => ({
+    ...ofNode(name, 'drain'), label: 'Drain', title: `Move the instance off ${name}?`, typed: true,
+    what: ['It is shut down cleanly and fenced, and its instance starts on a spare.', 'It takes no instance until it is uncordoned.'],
+  }),
+  release: (name) => ({
+    ...ofNode(name, 'release'), label: 'Give back', title: `Give ${name} back as a spare?`,
+    what: ['It is cleaned, and may then take an instance again.'],
+  }),
+  uncordon: (name) => ({
+    ...ofNode(name, 'cordon'), body: { on: false }, label: 'Uncordon', title: `Uncordon ${name}?`, what: ['It may take an instance again.'],
+  }),
+  maintenance: (name) => ({
+    ...ofNode(name, 'maintenance'), body: { on: true }, label: 'Begin maintenance', title: `Put ${name} into maintenance?`,
+    what: ['The cluster leaves it alone. Its instance is not protected meanwhile.'],
+  }),
+  'end-maintenance': (name) => ({
+    ...ofNode(name, 'maintenance'), body: { on: false }, label: 'End maintenance', title: `End the maintenance of ${name}?`,
+    what: ['If it has an instance and is down, it is fenced and the instance is moved.'],
+  }),
+  arm: () => ({
+    path: '/v1/arm', label: 'Switch on', title: 'Switch automatic failover on?',
+    what: ['Failed nodes are fenced and their instances moved without asking.'],
+  }),
+  disarm: () => ({
+    path: '/v1/disarm', label: 'Switch off', title: 'Switch automatic failover off?',
+    what: ['Failures are still seen, but nothing is moved until somebody switches it on.'],
+  }),
+  policy: (name, body) => ({
+    method: 'PUT', path: `/v1/policies/${name}`, body, label: 'Save', title: `Change policy ${name}?`,
+    what: body.changes.map(([key, value]) => `${key} = ${value}`),
+  }),
+};
+
+async function startWhenOff({ instance }, { index }, reason, tell) {
+  tell(`Waiting for ${instance} to shut down…`);
+  for (;;) {
+    await new Promise((go) => setTimeout(go, LOOK_AGAIN_MS));
+    const order = (await send('GET', `/v1/instances/${instance}/power`)).orders.find((it) => it.index === index);
+    if (order?.done) return send('POST', `/v1/instances/${instance}/start`, { reason });
+    if (!order || order.trouble) {
+      throw new Refused({ error: `${instance} did not shut down (${order?.trouble ?? 'it has moved'})`, hint: 'use Start to protect it again' });
+    }
+  }
+}
+
+/** As in hactl: whoever stands before the machine types its serial number. Owners do not. */
+async function toType({ instance, node }) {
+  const name = instance ?? node;
+  if (isOwner()) return { label: `Type ${name} to confirm`, fits: (typed) => typed === name };
+  node ??= (await send('GET', `/v1/instances/${instance}`)).record.node;
+  const serial = (await send('GET', `/v1/nodes/${node}`)).record.node.identity?.serial;
+  return serial
+    ? { label: `Type the serial number printed on ${node}`, fits: (typed) => typed.toLowerCase() === serial.toLowerCase() }
+    : { label: `Type ${name} to confirm`, fits: (typed) => typed === name };
+}
+
+/** A message that begins with a name keeps its small letter. */
+export const problemText = (error) => sentence(`${error.message.replace(/^[a-z]+ /, cap)}. ${error.hint ? `${cap(error.hint)}.` : ''}`);
+
+async function ask(order, onDone) {
+  const dialog = $('dialog');
+  const status = h('p', { role: 'alert' });
+  const tell = (text, tone = 'muted') => { status.className = tone; show(status, text); };
+  let confirm, isOpen = true, force = false;
+  try {
+    confirm = order.typed && await toType(order);
+  } catch (error) {
+    isOpen = false;
+    tell(problemText(error), 'bad');
+  }
+  const reason = h('input', { id: 'reason', maxlength: 250, autocomplete: 'off', autofocus: true });
+  const typed = h('input', { id: 'typed', autocomplete: 'off', spellcheck: 'false', autocapitalize: 'off' });
+  const go = h('button', { class: order.typed ? 'danger' : 'main', disabled: true }, order.label);
+  const check = () => { go.disabled = !isOpen || !reason.value.trim() || Boolean(confirm && !confirm.fits(typed.value.trim())); };
+
+  async function submit(event) {
+    event.preventDefault();
+    if (go.disabled) return;
+    isOpen = false;
+    check();
+    tell('Sending…');
+    let committed;
+    try {
+      committed = await send(order.method ?? 'POST', order.path + (force ? '?force=true' : ''), { ...order.body, reason: reason.value });
+      await order.andThen?.(order, committed, reason.value, tell);
+      show($('say'), committed.events.map((it) => it.text).join('. '));
+      if (form.isConnected) dialog.close();
+      onDone?.();
+    } catch (error) {
+      force = error.code === 'breaks_coverage';
+      isOpen = !committed && error.code !== 'outcome_unknown';
+      go.textContent = force ? `${order.label} anyway` : order.label;
+      tell(force ? `${cap(error.message)}.` : problemText(error), 'bad');
+      check();
+      if (!form.isConnected) dialog.replaceChildren(form);
+      if (!dialog.open) dialog.showModal();
+    }
+  }
+
+  const form = h('form', { oninput: check, onsubmit: submit },
+    h('h2', { id: 'dialog-title' }, order.title),
+    h('ul', { class: 'what' }, order.what.map((text) => h('li', {}, text))),
+    h('label', {}, 'Reason', h('small', {}, 'Others can read it in the log.'), reason),
+    confirm && h('label', {}, confirm.label, typed),
+    status,
+    h('div', { class: 'row' }, h('button', { type: 'button', onclick: () => dialog.close() }, 'Close'), go));
+  dialog.replaceChildren(form);
+  dialog.showModal();
+}
+
+/** A button that opens the dialog of an order; nothing for those who may only read. */
+export function orderButton(kind, name, { body, onDone, ...attributes } = {}) {
+  const order = ORDERS[kind](name, body);
+  return mayOrder() && h('button', { 'data-order': kind, onclick: () => ask(order, onDone), ...attributes }, `${order.label}…`);
+}

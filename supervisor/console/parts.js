@@ -1,0 +1,94 @@
+// Pieces that several pages are made of.
+
+import { isOwner } from './api.js';
+import { h, icon } from './dom.js';
+import { CONDITIONS, clock, day, downtime, moment, number, sentence, sight } from './words.js';
+
+export const link = (to, ...text) => h('a', { href: `#/${to}` }, text);
+export const button = (to, text) => h('a', { class: 'button', href: `#/${to}` }, text);
+export const nodeLink = (name) => (isOwner() ? name : link(`nodes/${name}`, name));
+export const instanceLink = (name) => link(`instances/${name}`, name);
+export const crumb = (to, text) => h('p', { class: 'crumb' }, link(to, `‹ ${text}`));
+export const empty = (title, ...text) => h('div', { class: 'empty' }, h('strong', {}, title), text);
+export const state = (shape, tone, text) => h('span', { class: `state ${tone}` }, icon(shape), h('span', {}, text));
+export const badge = (condition) => state(...CONDITIONS[condition]);
+export const stack = (...panels) => h('div', { class: 'stack' }, panels);
+export const check = (shape, tone, ...text) => h('li', {}, icon(shape, tone), h('span', {}, text));
+export const checks = (...lines) => h('ul', { class: 'pad checks' }, lines);
+
+export const panel = (title, end, ...body) => h('section', { class: 'panel' },
+  h('header', {}, h('h2', {}, title), end && h('span', { class: 'end small muted' }, end)), body);
+
+export const head = (title, sub, ...actions) => h('div', { class: 'head' },
+  h('div', {}, h('h1', { tabindex: -1 }, title), sub && h('p', { class: 'sub' }, sub)),
+  h('div', { class: 'row acts' }, actions));
+
+export const answer = (shape, tone, heading, ...text) => h('section', { class: `answer ${tone}` },
+  icon(shape, tone), h('div', {}, heading, h('p', {}, text)));
+
+export const pairs = (...lines) => h('dl', { class: 'pad kv' },
+  lines.filter(Boolean).map(([key, value]) => [h('dt', {}, key), h('dd', {}, value)]));
+
+/** A column is its title, the cell of a row, and classes; `wide` hides it on a phone. */
+export const table = (columns, rows, kind) => h('table', { class: kind },
+  h('thead', {}, h('tr', {}, columns.map(([title, , classes]) => h('th', { class: classes }, title)))),
+  h('tbody', {}, rows.map((row) => h('tr', { class: 'link' }, columns.map(([, cell, classes]) => h('td', { class: classes }, cell(row)))))));
+
+/** `view` is what the reader has chosen on this page; `view.set` changes it and draws again. */
+export const search = (label, view) => h('input', {
+  id: 'search', type: 'search', placeholder: `${label}  ( / )`, 'aria-label': label, value: view.q, maxlength: 200,
+  oninput: ({ target }) => view.set({ q: target.value, pages: [] }),
+});
+
+export const chips = (counts, view) => h('div', { class: 'chips', role: 'group', 'aria-label': 'Show only' },
+  Object.entries(CONDITIONS).filter(([key]) => counts[key] || view.state === key).map(([key, [shape, tone, word]]) => h('button', {
+    'aria-pressed': view.state === key, onclick: () => view.set({ state: view.state === key ? null : key, pages: [] }),
+  }, icon(shape, tone), word, h('span', { class: 'n' }, number(counts[key] ?? 0)))));
+
+export const pager = (next, view) => (next || view.pages.length > 0) && h('div', { class: 'pad row' },
+  h('button', { disabled: !view.pages.length, onclick: () => view.set({ pages: view.pages.slice(0, -1) }) }, 'Previous'),
+  h('button', { disabled: !next, onclick: () => view.set({ pages: [...view.pages, next] }) }, 'Next'));
+
+function result(failover) {
+  const { phase, stuck, instance } = failover;
+  if (stuck) return state('down', 'bad', isOwner() ? 'stuck' : 'needs you');
+  if (phase === 'done') return state('yes', 'ok', instance ? `down ${downtime(failover)}` : 'fenced');
+  return ['cancelled', 'replaced'].includes(phase) ? state('dot', 'rest', phase) : state('moving', 'busy', phase);
+}
+
+export function failoverTable(rows) {
+  if (!rows.length) return empty('No failover yet', 'When a node fails, what was seen, decided and done stands here.');
+  return table([
+    ['Began', (row) => moment(row.at), 'nowrap muted wide'],
+    ['Instance', (row) => link(`failovers/f${row.id}`, row.instance ?? `f${row.id}`), 'name'],
+    ['From, to', (row) => [row.from, row.spare && ` → ${row.spare}`], 'name'],
+    ['Result', result],
+  ], rows);
+}
+
+export const evidence = ({ members, doubts, power, dead, needed }) => checks(
+  Object.entries(members).map(([id, seen]) => check(seen.alive ? 'no' : 'yes', 'rest', h('b', {}, `Member ${id}: `), sight(seen))),
+  Object.keys(doubts).map((id) => check('unknown', 'warn', h('b', {}, `Member ${id}: `), 'abstains, because its own network may be at fault')),
+  check('dot', 'rest', h('b', {}, 'BMC: '), power ? `power is ${power}` : 'no reading'),
+  dead > 0 && check('yes', 'rest', `Reported down by ${dead}; ${needed} required.`));
+
+const PAGES = { node: 'nodes', instance: 'instances', failover: 'failovers', policy: 'policies' };
+
+/** Names in an event's text lead to their pages. */
+function linked({ about, text }) {
+  const objects = about.map((object) => object.split('/')).filter(([kind]) => PAGES[kind] && !(isOwner() && kind === 'node'));
+  const targets = new Map(objects.map(([kind, name]) => [name, `${PAGES[kind]}/${name}`]));
+  return sentence(text).map((part) => (part instanceof Node ? part
+    : part.split(/([\w.-]*\w)/).map((word) => (targets.has(word) ? link(targets.get(word), word) : word))));
+}
+
+export function history(events) {
+  if (!events.length) return empty('No events');
+  const newestFirst = [...events].reverse();
+  return h('ol', { class: 'hist' }, newestFirst.map((event, at) => [
+    (at === 0 || day(event.at) !== day(newestFirst[at - 1].at)) && h('li', { class: 'day' }, day(event.at)),
+    h('li', {}, h('time', {}, clock(event.at)),
+      event.about.some((object) => object.startsWith('failover/')) ? icon('moving', 'busy') : icon('dot', 'rest'),
+      h('span', { class: 'txt' }, linked(event))),
+  ]));
+}

@@ -1,0 +1,124 @@
+// The API's codes and numbers in plain words. An unknown code falls back to the sentence that comes with it.
+
+import { isOwner } from './api.js';
+import { h } from './dom.js';
+
+export const number = (n) => n.toLocaleString('en');
+export const many = (n, one, more = `${one}s`) => `${number(n)} ${n === 1 ? one : more}`;
+export const cap = (text) => text.charAt(0).toUpperCase() + text.slice(1);
+export const sum = (counts) => Object.values(counts).reduce((all, n) => all + n, 0);
+export const clock = (at) => new Date(at).toISOString().slice(11, 19);
+export const day = (at) => new Date(at).toISOString().slice(0, 10);
+export const moment = (at) => (day(at) === day(Date.now()) ? clock(at) : `${day(at)} ${clock(at).slice(0, 5)}`);
+
+export function names(some, count = some.length) {
+  const shown = count > 5 ? [...some.slice(0, 4), `${number(count - 4)} more`] : some;
+  return new Intl.ListFormat('en-GB').format(shown);
+}
+
+export function took(ms) {
+  if (ms < 1000) return `${Math.max(0, Math.round(ms))} ms`;
+  if (ms < 9950) return `${Number((ms / 1000).toFixed(1))} s`;
+  const seconds = Math.round(ms / 1000), minutes = Math.floor(seconds / 60), hours = Math.floor(minutes / 60);
+  if (!minutes) return `${seconds} s`;
+  if (!hours) return `${minutes} min${seconds % 60 ? ` ${seconds % 60} s` : ''}`;
+  return hours < 48 ? `${hours} h ${minutes % 60} min` : `${Math.floor(hours / 24)} days`;
+}
+
+export const downtime = ({ back_at, down_since, down_since_exact }) => `${down_since_exact ? '' : 'at least '}${took(back_at - down_since)}`;
+
+const UNITS = { ms: 1, s: 1000, m: 60000, h: 3600000, d: 86400000 };
+export const millis = (text) => [...text.matchAll(/(\d+)(ms|[smhd])/g)].reduce((all, [, n, unit]) => all + n * UNITS[unit], 0);
+
+/** An enum of the API as its name and its values. */
+export const variant = (value) => (typeof value === 'string' ? [value, null] : Object.entries(value)[0]);
+
+/** A sentence of the API, with what stands in backticks set as code. */
+export const sentence = (text) => text.split('`').map((part, at) => (at % 2 ? h('code', {}, part) : part));
+
+/** Shape, tone and word. Round is well, square is not; filled carries an instance, hollow does not. */
+export const CONDITIONS = {
+  down: ['down', 'bad', 'Down'],
+  fencing: ['down', 'bad', 'Being fenced'],
+  degraded: ['warn', 'warn', 'Degraded'],
+  moving: ['moving', 'busy', 'In failover'],
+  fenced: ['fenced', 'warn', 'Fenced'],
+  cleaning: ['moving', 'busy', 'Being cleaned'],
+  maintenance: ['maintenance', 'rest', 'Maintenance'],
+  stopping: ['maintenance', 'busy', 'Shutting down'],
+  starting: ['moving', 'busy', 'Starting'],
+  off: ['maintenance', 'rest', 'Shut down'],
+  unknown: ['unknown', 'rest', 'Not seen yet'],
+  cordoned: ['spare', 'warn', 'Spare, cordoned'],
+  spare: ['spare', 'ok', 'Spare'],
+  running: ['running', 'ok', 'Running'],
+};
+
+export const CAUSES = {
+  silent: 'sent no heartbeat and did not answer on the network',
+  power_off: 'lost its power',
+  gasped: 'had a kernel panic',
+  gray_too_long: 'was degraded for too long',
+  ordered: 'was taken out of service on request',
+  did_not_start: 'did not start in time',
+};
+
+const OWNERS_REASONS = {
+  no_fitting_spare: 'no spare hardware fits it',
+  hold: 'many servers failed at once, so the operators have to look first',
+  would_hold: 'too many other servers are down',
+  disarmed: 'the operators have switched automatic failover off',
+  approval: 'its move needs approval',
+  unfenceable: 'its hardware cannot be switched off remotely',
+  power_proof_missing: 'its old hardware is not confirmed to be off; an operator has to check it',
+  never_heard: 'it has not been seen running yet',
+};
+
+const REASONS = {
+  hold: ({ failed, place, max }) => `${many(failed, 'node')} in ${place} failed within a short time, and the safety limit is ${max}`,
+  would_hold: ({ place, max }) => `one more failure in ${place} would exceed the safety limit of ${max}`,
+  disarmed: () => 'automatic failover is switched off',
+  approval: ({ spare }) => `the move to ${spare} needs approval`,
+  maintenance: ({ node, reason }) => `${node} is in maintenance (${reason})`,
+  power_proof_missing: ({ node, last }) => `${node} is not confirmed to be off${last ? ` (${last})` : ''}`,
+  no_fitting_spare({ missing }) {
+    const spares = new Map();
+    for (const [spare, lacks] of missing) spares.set(lacks, [...(spares.get(lacks) ?? []), spare]);
+    const each = [...spares].map(([lacks, some]) => `${names(some)}: ${lacks}`);
+    return each.length ? `no spare fits (${each.join('; ')})` : 'no spare is left';
+  },
+};
+
+export function why(reason) {
+  if (!reason) return 'no reason is recorded yet';
+  const { code, values, text } = reason;
+  return (isOwner() && OWNERS_REASONS[code]) || REASONS[code]?.(values) || text || code.replaceAll('_', ' ');
+}
+
+/** The same as a sentence of its own. One that begins with a name keeps its small letter. */
+export const because = (reason) => sentence(`Reason: ${why(reason)}.`);
+
+const KERNEL = { mute: 'no answer on the network', asking: 'network check not finished', answers: 'but answers on the network' };
+
+export function sight(seen) {
+  const [kind, values] = variant(seen);
+  if (kind === 'alive') return 'sees it alive';
+  if (kind === 'gasped') return `it reported a ${values}`;
+  const silence = values.never ? 'has never heard it' : `no heartbeat for ${took(millis(values.lasting))}`;
+  return [silence, KERNEL[values.kernel]].filter(Boolean).join(', ');
+}
+
+export const silence = (evidence) => Math.max(0, ...Object.values(evidence.members).map((seen) => millis(seen.silent?.lasting ?? '')));
+
+/** Tone, shape and words for how a step ended. A reading is in the provider's words. */
+export function outcome(end, withReading = true) {
+  if (!end) return ['busy', 'moving', 'under way'];
+  const [result, detail] = variant(end[0]), [kind, values] = variant(detail);
+  if (kind === 'asked') return ['warn', 'warn', `requested, but cannot be verified: ${values}`];
+  if (result === 'done') {
+    const seen = { on: 'seen on', off_twice: 'seen off twice', read_back: withReading ? values : 'checked', diagnosed: 'read' };
+    return ['ok', 'yes', seen[kind] ?? 'accepted'];
+  }
+  if (values?.last) return ['bad', 'no', `accepted, but still ${values.last} after ${took(millis(values.waited))}`];
+  return ['bad', 'no', kind.replaceAll('_', ' ') + (typeof values === 'string' ? `: ${values}` : '')];
+}

@@ -1,0 +1,79 @@
+//! `instance shutdown`, `start`, `reboot` and `nmi`.
+
+use crate::args::PowerOrder;
+use crate::progress::Progress;
+use crate::run::{Done, Session, segment};
+use crate::wait::LOOK_AGAIN;
+use policies::LogIndex;
+use reqwest::Method;
+use std::time::Duration;
+use supervisor::api::answers::Committed;
+use supervisor::api::{InstancePower, Reason};
+
+/// How long a reboot waits for the shutdown unless `--wait` says otherwise: the default of `--wait`.
+const SHUTDOWN_WAIT: Duration = Duration::from_secs(600);
+
+fn path(name: &str, verb: &str) -> String {
+    format!("/v1/instances/{}/{verb}", segment(name))
+}
+
+impl Session {
+    pub(crate) async fn shut_down_instance(
+        &self,
+        PowerOrder { name, reason, yes, wait }: PowerOrder,
+    ) -> Done {
+        self.confirm_node_of(&name, yes, "It will shut down and stay off").await?;
+        self.power_instance(&name, "shutdown", &reason, wait.wait).await
+    }
+
+    pub(crate) async fn interrupt_instance(
+        &self,
+        PowerOrder { name, reason, yes, wait }: PowerOrder,
+    ) -> Done {
+        self.confirm_node_of(&name, yes, "Its kernel will crash, and it will fail over").await?;
+        self.power_instance(&name, "nmi", &reason, wait.wait).await
+    }
+
+    pub(crate) async fn reboot_instance(&self, PowerOrder { name, reason, yes, wait }: PowerOrder) -> Done {
+        self.confirm_node_of(&name, yes, "It will shut down and start again").await?;
+        let body = Reason { reason: reason.clone() };
+        let shutdown: Committed = self.client.order(Method::POST, &path(&name, "shutdown"), &body).await?;
+        self.wait_for_power(wait.wait.or(Some(SHUTDOWN_WAIT)), shutdown.index, &name).await?;
+        self.power_instance(&name, "start", &reason, wait.wait).await
+    }
+
+    pub(crate) async fn power_instance(
+        &self,
+        name: &str,
+        verb: &str,
+        reason: &str,
+        wait: Option<Duration>,
+    ) -> Done {
+        let order = self.commit(&path(name, verb), &Reason { reason: reason.to_owned() }).await?;
+        self.wait_for_power(wait, order, name).await
+    }
+
+    async fn wait_for_power(&self, limit: Option<Duration>, index: LogIndex, name: &str) -> Done {
+        let look = async || {
+            let power: InstancePower = self.client.get(&path(name, "power")).await?;
+            let Some(order) = power.orders.iter().find(|order| order.index == index) else {
+                return Ok(Progress::Ended(
+                    vec![],
+                    format!("{name} has left its node; see `hactl explain {name}`"),
+                ));
+            };
+            let what = format!("{} of {name}", order.what);
+            let next = match power.paused {
+                Some(_) => format!("; it is not protected until `hactl instance start {name}` succeeds"),
+                None => String::new(),
+            };
+            Ok(match &order.trouble {
+                Some(trouble) => Progress::Ended(vec![], format!("{what} failed: {trouble}{next}")),
+                None if order.done => Progress::Done(vec![format!("{what}: done")]),
+                None => Progress::UnderWay(vec![format!("{what}: in progress")]),
+            })
+        };
+        // A tenant gets no event when a power command ends.
+        self.wait(limit, LOOK_AGAIN / 5, look).await
+    }
+}

@@ -1,0 +1,237 @@
+//! What needs somebody: one entry for each cause, however many nodes, instances and failovers it touches.
+
+use super::Board;
+use super::rows::{Condition, Why, failover_row, last_heard};
+use crate::api::answers::{MemberLine, not_judging};
+use policies::{InstanceId, NodeId, NodeRecord, NodeState, PlanId, Waiting, Wall};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
+use utoipa::ToSchema;
+
+/// Objects that one entry names; `count` says how many there are.
+const NAMED_MAX: usize = 10;
+
+/// Kinds of problems, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::api) enum ConcernCode {
+    /// The responding member does not lead, so its answer may be out of date.
+    NotActing,
+    /// Too many members abstain for any node to be judged.
+    NotJudging,
+    FailoverStuck,
+    /// Down, and not being moved.
+    Down,
+    Disarmed,
+    FailoverRunning,
+    Degraded,
+    /// Not seen alive yet.
+    Unseen,
+    Unprotected,
+    MemberSilent,
+    /// Anything else that `attention` in the status says of a node or an instance.
+    Warning,
+    Fenced,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum Severity {
+    Critical,
+    Warning,
+    Info,
+}
+
+/// A problem.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(in crate::api) struct Concern {
+    pub(super) code: ConcernCode,
+    severity: Severity,
+    #[schema(value_type = Option<u64>)]
+    since: Option<Wall>,
+    /// The first few of what it touches.
+    about: Vec<Touched>,
+    /// How many that are in all.
+    count: usize,
+    /// The reason, of the first of them.
+    reason: Option<Why>,
+    /// Failure domains that all of several nodes share, such as `rack/r1`.
+    common: Vec<String>,
+    /// Routes' last words that may help: `arm`, `approve`, `confirm-off`, `evacuate`, `release`.
+    orders: Vec<&'static str>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+struct Touched {
+    #[schema(value_type = Option<String>)]
+    instance: Option<InstanceId>,
+    #[schema(value_type = Option<String>)]
+    node: Option<NodeId>,
+    #[schema(value_type = Option<u64>)]
+    failover: Option<PlanId>,
+    member: Option<u64>,
+}
+
+impl Concern {
+    fn new(code: ConcernCode, reason: Option<Why>) -> Concern {
+        use ConcernCode::*;
+        let severity = match code {
+            NotActing | NotJudging | FailoverStuck | Down | Disarmed => Severity::Critical,
+            Degraded | Unseen | Unprotected | MemberSilent | Warning => Severity::Warning,
+            FailoverRunning | Fenced => Severity::Info,
+        };
+        let orders = match (code, reason.as_ref().map(|why| why.code.as_str())) {
+            (Disarmed, _) => vec!["arm"],
+            (Down, Some("approval")) => vec!["approve"],
+            (Down, Some("no_fitting_spare") | None) => vec![],
+            (Down, Some(_)) => vec!["evacuate"],
+            (FailoverStuck, Some("power_proof_missing")) => vec!["confirm-off"],
+            (Fenced, _) => vec!["release"],
+            _ => vec![],
+        };
+        Concern { code, severity, since: None, about: vec![], count: 0, reason, common: vec![], orders }
+    }
+
+    fn touching(mut self, touched: Touched) -> Concern {
+        self.add(touched, None, None);
+        self
+    }
+
+    fn add(&mut self, touched: Touched, node: Option<&NodeRecord>, since: Option<Wall>) {
+        let domains =
+            node.iter().flat_map(|node| &node.node.domains).map(|(kind, name)| format!("{kind}/{name}"));
+        if self.count == 0 {
+            self.common = domains.collect();
+        } else if !self.common.is_empty() {
+            self.common = domains.filter(|domain| self.common.contains(domain)).collect();
+        }
+        self.since = self.since.into_iter().chain(since).min();
+        self.count += 1;
+        if self.about.len() < NAMED_MAX {
+            self.about.push(touched);
+        }
+    }
+}
+
+impl Board {
+    /// The worst first.
+    pub(super) fn concerns(&self, members: &[MemberLine]) -> Vec<Concern> {
+        let mut told = BTreeSet::new();
+        let mut all = self.of_cluster(members);
+        all.extend(self.of_failovers(&mut told));
+        all.extend(self.of_instances(&mut told));
+        all.extend(self.of_nodes(&told));
+        all.iter_mut().filter(|concern| concern.count < 2).for_each(|concern| concern.common.clear());
+        all.sort_by_key(|concern| concern.code);
+        all
+    }
+
+    fn of_cluster(&self, members: &[MemberLine]) -> Vec<Concern> {
+        let mut all = vec![];
+        all.extend(
+            self.view.not_acting.as_ref().map(|why| Concern::new(ConcernCode::NotActing, Some(Why::of(why)))),
+        );
+        let doubt = not_judging(members).map(|text| Why::sentence("members_doubt", text));
+        all.extend(doubt.map(|why| Concern::new(ConcernCode::NotJudging, Some(why))));
+        let armed = &self.state.armed;
+        if !armed.armed {
+            let why = Why::of(&Waiting::Disarmed { reason: armed.order.reason.clone() });
+            let since = Some(armed.order.at).filter(|at| at.0 > 0);
+            all.push(Concern { since, ..Concern::new(ConcernCode::Disarmed, Some(why)) });
+        }
+        all.extend(members.iter().filter(|it| !it.is_heard_by(self.view.member)).map(|member| {
+            Concern::new(ConcernCode::MemberSilent, None)
+                .touching(Touched { member: Some(member.id.0), ..Touched::default() })
+        }));
+        all
+    }
+
+    fn of_failovers(&self, told: &mut BTreeSet<NodeId>) -> Vec<Concern> {
+        let concerns = self.state.running().map(|plan| {
+            told.extend(plan.nodes().cloned());
+            let row = failover_row(&self.state, &self.view, plan);
+            let needs_a_person = row.reasons.iter().find(|why| why.code == "power_proof_missing").cloned();
+            let concern = match &plan.stuck {
+                Some(text) => {
+                    let why = needs_a_person.unwrap_or_else(|| Why::sentence("stuck", text.clone()));
+                    Concern::new(ConcernCode::FailoverStuck, Some(why))
+                }
+                None => Concern::new(ConcernCode::FailoverRunning, row.reasons.first().cloned()),
+            };
+            let (instance, node) = (plan.decision.instance.clone(), Some(plan.decision.from.clone()));
+            Concern { since: Some(row.down_since), ..concern }.touching(Touched {
+                instance,
+                node,
+                failover: Some(plan.id),
+                member: None,
+            })
+        });
+        concerns.collect()
+    }
+
+    fn of_instances(&self, told: &mut BTreeSet<NodeId>) -> Vec<Concern> {
+        // In the order in which they were met: a discriminant has none.
+        let mut groups: Vec<(_, Concern)> = vec![];
+        for entry in self.instances.iter().filter(|entry| self.state.plan_of_instance(&entry.name).is_none())
+        {
+            let node =
+                self.state.instances.get(&entry.name).and_then(|record| self.state.nodes.get(&record.node));
+            let Some(node) = node else { continue };
+            let code = match entry.condition {
+                Condition::Down => ConcernCode::Down,
+                Condition::Degraded => ConcernCode::Degraded,
+                Condition::Unknown => ConcernCode::Unseen,
+                // Its owner wants it so.
+                Condition::Off => {
+                    told.insert(node.node.name.clone());
+                    continue;
+                }
+                _ if self.has_spare(entry) => continue,
+                _ => ConcernCode::Unprotected,
+            };
+            told.insert(node.node.name.clone());
+            let reason = self.obstacles(entry).first().copied();
+            let key = (code, reason.map(std::mem::discriminant));
+            if !groups.iter().any(|(of, _)| *of == key) {
+                groups.push((key, Concern::new(code, reason.map(Why::of))));
+            }
+            let since = entry.condition.is_trouble().then(|| last_heard(&node.evidence, node.judged));
+            let (instance, name) = (Some(entry.name.clone()), Some(node.node.name.clone()));
+            if let Some((_, concern)) = groups.iter_mut().find(|(of, _)| *of == key) {
+                concern.add(Touched { instance, node: name, ..Touched::default() }, Some(node), since);
+            }
+        }
+        groups.into_iter().map(|(_, concern)| concern).collect()
+    }
+
+    fn of_nodes(&self, told: &BTreeSet<NodeId>) -> Vec<Concern> {
+        let facts = self.facts();
+        let mut fenced = Concern::new(ConcernCode::Fenced, None);
+        let mut warnings: BTreeMap<String, Concern> = BTreeMap::new();
+        let mut warn = |text: String, touched| {
+            let new = || Concern::new(ConcernCode::Warning, Some(Why::sentence("warning", text.clone())));
+            warnings.entry(text.clone()).or_insert_with(new).add(touched, None, None);
+        };
+        for (name, record) in self.state.nodes.iter().filter(|(name, _)| !told.contains(*name)) {
+            let touched = || Touched { node: Some(name.clone()), ..Touched::default() };
+            let view = self.view.nodes.get(name);
+            let is_at_rest =
+                view.is_none_or(|view| view.waiting.iter().all(|why| *why == Waiting::Quarantined));
+            if matches!(record.state, NodeState::Quarantined { .. }) && is_at_rest && !record.must_stay_off()
+            {
+                fenced.add(touched(), None, None);
+                continue;
+            }
+            let probes =
+                view.filter(|_| self.state.instance_on(name).is_some()).map(|view| view.probe_warnings());
+            for text in facts.node_attention(name, record).into_iter().chain(probes.into_iter().flatten()) {
+                warn(text, touched());
+            }
+        }
+        for (name, last_resort) in &self.coverage.last_resorts {
+            let touched = Touched { instance: Some(name.clone()), ..Touched::default() };
+            warn(format!("{last_resort}; {}", last_resort.next_step()), touched);
+        }
+        warnings.into_values().chain((fenced.count > 0).then_some(fenced)).collect()
+    }
+}

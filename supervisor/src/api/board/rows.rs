@@ -1,0 +1,317 @@
+//! One line for each node, instance and failover.
+
+use super::{Board, Entry};
+use crate::api::instance_power::Pause;
+use policies::*;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use utoipa::ToSchema;
+
+/// State and health in one word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::api) enum Condition {
+    Down,
+    Fencing,
+    Degraded,
+    Moving,
+    Fenced,
+    Cleaning,
+    Maintenance,
+    /// It was asked to shut down, and is not seen off.
+    Stopping,
+    Starting,
+    /// Shut down on request.
+    Off,
+    Unknown,
+    /// A spare that takes no instance.
+    Cordoned,
+    Spare,
+    Running,
+}
+
+impl Condition {
+    /// Lists are in this order; all that are well rank the same.
+    pub(super) fn rank(self) -> u8 {
+        self.min(Condition::Off) as u8
+    }
+
+    pub(super) fn is_trouble(self) -> bool {
+        self < Condition::Maintenance
+    }
+}
+
+/// A reason why something waits or is not protected.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+pub(in crate::api) struct Why {
+    /// Such as `hold` or `no_fitting_spare`. A later release may add codes; show `text` for an unknown one.
+    pub(super) code: String,
+    /// The values that belong to the code; `null` if it has none.
+    #[schema(value_type = Option<Object>)]
+    pub(super) values: Value,
+    /// The same as a sentence.
+    text: String,
+}
+
+/// Spares that a reason names; a large cluster has a thousand that do not fit.
+const SPARES_NAMED_MAX: usize = 10;
+
+impl Why {
+    pub(super) fn of(reason: &Waiting) -> Why {
+        let shortened;
+        let reason = if let Waiting::NoFittingSpare { missing } = reason {
+            shortened =
+                Waiting::NoFittingSpare { missing: missing.iter().take(SPARES_NAMED_MAX).cloned().collect() };
+            &shortened
+        } else {
+            reason
+        };
+        // Serde writes a variant as its name, or as its name with its values.
+        let (code, values) = match serde_json::to_value(reason) {
+            Ok(Value::String(code)) => (code, Value::Null),
+            Ok(Value::Object(one)) => one.into_iter().next().unwrap_or_default(),
+            Ok(_) | Err(_) => Default::default(),
+        };
+        Why { code, values, text: reason.to_string() }
+    }
+
+    pub(super) fn sentence(code: &str, text: String) -> Why {
+        Why { code: code.to_owned(), values: Value::Null, text }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(in crate::api) struct NodeRow {
+    #[schema(value_type = String)]
+    pub(super) name: NodeId,
+    condition: Condition,
+    /// The instance that it has, or is reserved for.
+    #[schema(value_type = Option<String>)]
+    instance: Option<InstanceId>,
+    /// The spare that would take its instance.
+    #[schema(value_type = Option<String>)]
+    spare: Option<NodeId>,
+    /// The running failover that it is part of.
+    #[schema(value_type = Option<u64>)]
+    failover: Option<PlanId>,
+    /// The last BMC reading: `on`, `off`, `no answer`.
+    power: Option<String>,
+    domains: BTreeMap<String, String>,
+    reasons: Vec<Why>,
+}
+
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(in crate::api) struct InstanceRow {
+    #[schema(value_type = String)]
+    name: InstanceId,
+    condition: Condition,
+    #[schema(value_type = String)]
+    node: NodeId,
+    /// When its node's health last changed.
+    #[schema(value_type = u64)]
+    since: Wall,
+    /// True if it would fail over by itself.
+    protected: bool,
+    /// The spare that would take over; never told to a tenant.
+    #[schema(value_type = Option<String>)]
+    spare: Option<NodeId>,
+    /// Why it is not moved, or not protected.
+    reasons: Vec<Why>,
+    #[schema(value_type = Option<String>)]
+    project: Option<TenantId>,
+    #[schema(value_type = String)]
+    policy: PolicyId,
+    /// Its running or last failover.
+    failover: Option<FailoverRow>,
+}
+
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub(in crate::api) struct FailoverRow {
+    #[schema(value_type = u64)]
+    id: PlanId,
+    #[schema(value_type = u64)]
+    at: Wall,
+    #[schema(value_type = Option<String>)]
+    instance: Option<InstanceId>,
+    #[schema(value_type = String)]
+    from: NodeId,
+    #[schema(value_type = Option<String>)]
+    spare: Option<NodeId>,
+    #[schema(value_type = String)]
+    cause: Cause,
+    #[schema(value_type = String)]
+    phase: Phase,
+    /// True if it needs an operator.
+    stuck: bool,
+    /// The last heartbeat, if the node was silent; otherwise when the failover began.
+    #[schema(value_type = u64)]
+    pub(super) down_since: Wall,
+    /// False once the node has been judged anew: the time for which the failover was held back is then not counted.
+    down_since_exact: bool,
+    /// When it was done.
+    #[schema(value_type = Option<u64>)]
+    back_at: Option<Wall>,
+    /// What it waits for.
+    pub(super) reasons: Vec<Why>,
+}
+
+fn node_condition(state: &ClusterState, record: &NodeRecord) -> Condition {
+    let is_target = |plan: &Plan| plan.decision.spare.as_ref() == Some(&record.node.name);
+    match (&record.state, &record.verdict) {
+        (NodeState::Fencing { .. }, _) => Condition::Fencing,
+        (NodeState::Quarantined { .. }, _) => Condition::Fenced,
+        (NodeState::Cleaning { .. }, _) => Condition::Cleaning,
+        (NodeState::Reserved { .. }, _) => Condition::Moving,
+        (NodeState::Spare, _) if record.maintenance.is_some() => Condition::Maintenance,
+        (NodeState::Spare, _) if record.cordoned => Condition::Cordoned,
+        (NodeState::Spare, _) => Condition::Spare,
+        (NodeState::Active { .. }, _) if state.running().any(is_target) => Condition::Moving,
+        (NodeState::Active { .. }, verdict) => {
+            let is_done = record.errands.last().is_some_and(|errand| errand.intent.is_done());
+            match (Pause::of(record), verdict) {
+                (Some(Pause::ShutDown), _) if is_done => Condition::Off,
+                (Some(Pause::ShutDown), _) => Condition::Stopping,
+                (Some(Pause::Starting), Verdict::Healthy) if is_done => Condition::Running,
+                (Some(Pause::Starting), _) => Condition::Starting,
+                (None, Verdict::Failed(_)) => Condition::Down,
+                (None, _) if record.maintenance.is_some() => Condition::Maintenance,
+                (None, Verdict::Gray) => Condition::Degraded,
+                (None, Verdict::Unknown) => Condition::Unknown,
+                (None, Verdict::Healthy) => Condition::Running,
+            }
+        }
+    }
+}
+
+fn pairs(of: &BTreeMap<String, String>, between: char) -> impl Iterator<Item = String> {
+    of.iter().map(move |(key, value)| format!("{key}{between}{value}"))
+}
+
+pub(super) fn node_entry(state: &ClusterState, record: &NodeRecord) -> Entry<NodeId> {
+    let node = &record.node;
+    let mut words = vec![node.name.to_string()];
+    words.extend(state.instance_on(&node.name).map(|it| it.instance.name.to_string()));
+    words.extend(pairs(&node.domains, '/').chain(pairs(&node.labels, '=')));
+    words.extend(node.fencing.iter().map(FenceDevice::place).chain(node.identity.serial.clone()));
+    Entry {
+        name: node.name.clone(),
+        condition: node_condition(state, record),
+        text: words.join(" ").to_lowercase(),
+    }
+}
+
+pub(super) fn instance_entry(state: &ClusterState, record: &InstanceRecord) -> Entry<InstanceId> {
+    let instance = &record.instance;
+    let of_node =
+        state.nodes.get(&record.node).map_or(Condition::Unknown, |node| node_condition(state, node));
+    let condition = match state.plan_of_instance(&instance.name) {
+        Some(plan) if plan.stuck.is_some() => Condition::Down,
+        Some(_) => Condition::Moving,
+        None if matches!(of_node, Condition::Fencing | Condition::Fenced) => Condition::Down,
+        None => of_node,
+    };
+    let mut words = vec![instance.name.to_string(), record.node.to_string(), record.policy.to_string()];
+    words.extend(pairs(&instance.labels, '=').chain(instance.tenant.as_ref().map(ToString::to_string)));
+    Entry { name: instance.name.clone(), condition, text: words.join(" ").to_lowercase() }
+}
+
+/// When the members last heard a node on which they gave this evidence at this time.
+pub(super) fn last_heard(evidence: &Evidence, at: Wall) -> Wall {
+    let silences = evidence.members.values().filter_map(|sight| match sight {
+        Sight::Silent { lasting, .. } => Some(lasting.0),
+        Sight::Alive { .. } | Sight::Gasped(_) => None,
+    });
+    Wall(at.0.saturating_sub(silences.max().unwrap_or(0)))
+}
+
+pub(super) fn failover_row(state: &ClusterState, view: &View, plan: &Plan) -> FailoverRow {
+    let Decision { instance, from, spare, cause, evidence, .. } = &plan.decision;
+    // A failover that was held back begins long after its verdict, whose time only the node's record has.
+    let is_verdict =
+        |node: &&NodeRecord| node.verdict == Verdict::Failed(cause.clone()) && node.judged <= plan.at;
+    let judged = state.nodes.get(from).filter(is_verdict).map(|node| node.judged);
+    FailoverRow {
+        id: plan.id,
+        at: plan.at,
+        instance: instance.clone(),
+        from: from.clone(),
+        spare: spare.clone(),
+        cause: cause.clone(),
+        phase: plan.phase,
+        stuck: plan.stuck.is_some(),
+        down_since: last_heard(evidence, judged.unwrap_or(plan.at)),
+        down_since_exact: judged.is_some() || *cause == Cause::Ordered,
+        back_at: plan.entered.iter().find(|(phase, _)| *phase == Phase::Done).map(|(_, at)| *at),
+        reasons: view.plans.get(&plan.id).into_iter().flatten().map(Why::of).collect(),
+    }
+}
+
+impl Board {
+    pub(super) fn node_row(&self, entry: &Entry<NodeId>) -> Option<NodeRow> {
+        let (name, record) = self.state.nodes.get_key_value(&entry.name)?;
+        let plan = self.state.plan_of_node(name);
+        let own = self.state.instance_on(name).map(|record| &record.instance.name);
+        Some(NodeRow {
+            name: name.clone(),
+            condition: entry.condition,
+            instance: own.or(plan.and_then(|plan| plan.decision.instance.as_ref())).cloned(),
+            spare: own.and_then(|instance| self.spare_of(instance)),
+            failover: plan.map(|plan| plan.id),
+            power: self.facts().power_of(name),
+            domains: record.node.domains.clone(),
+            reasons: self.node_waits(record).iter().map(Why::of).collect(),
+        })
+    }
+
+    pub(super) fn instance_row(&self, entry: &Entry<InstanceId>) -> Option<InstanceRow> {
+        let (name, record) = self.state.instances.get_key_value(&entry.name)?;
+        let last = self.state.plans.values().rev().find(|plan| plan.decision.instance.as_ref() == Some(name));
+        let disarmed = Waiting::Disarmed { reason: self.state.armed.order.reason.clone() };
+        let reasons = self.obstacles(entry).into_iter().chain((!self.state.armed.armed).then_some(&disarmed));
+        Some(InstanceRow {
+            name: name.clone(),
+            condition: entry.condition,
+            node: record.node.clone(),
+            since: self.state.nodes.get(&record.node)?.judged,
+            protected: self.is_protected(entry),
+            spare: self.spare_of(name),
+            reasons: reasons.take(1).map(Why::of).collect(),
+            project: record.instance.tenant.clone(),
+            policy: record.policy.clone(),
+            failover: last.map(|plan| failover_row(&self.state, &self.view, plan)),
+        })
+    }
+
+    fn spare_of(&self, instance: &InstanceId) -> Option<NodeId> {
+        self.covers.get(instance)?.as_ref().ok()?.clone()
+    }
+
+    pub(super) fn has_spare(&self, entry: &Entry<InstanceId>) -> bool {
+        entry.condition != Condition::Down && self.covers.get(&entry.name).is_some_and(Result::is_ok)
+    }
+
+    fn is_protected(&self, entry: &Entry<InstanceId>) -> bool {
+        let is_watched = entry.condition != Condition::Unknown && self.view.not_acting.is_none();
+        self.state.armed.armed && is_watched && self.has_spare(entry)
+    }
+
+    fn node_waits<'a>(&'a self, record: &'a NodeRecord) -> &'a [Waiting] {
+        let believed = self.view.nodes.get(&record.node.name).map_or(&[][..], |node| &node.waiting);
+        if record.withheld.is_some() { record.withheld.as_slice() } else { believed }
+    }
+
+    /// What keeps this instance from moving, or would; the most telling first. Being disarmed is not counted.
+    pub(super) fn obstacles(&self, entry: &Entry<InstanceId>) -> Vec<&Waiting> {
+        if let Some(plan) = self.state.plan_of_instance(&entry.name) {
+            return self.view.plans.get(&plan.id).into_iter().flatten().collect();
+        }
+        let node =
+            self.state.instances.get(&entry.name).and_then(|record| self.state.nodes.get(&record.node));
+        let is_unwell = matches!(entry.condition, Condition::Down | Condition::Degraded | Condition::Unknown);
+        let of_node = node.filter(|_| is_unwell).into_iter().flat_map(|node| self.node_waits(node));
+        let of_instance = self.view.instances.get(&entry.name).filter(|_| is_unwell).into_iter().flatten();
+        let of_cover = self.covers.get(&entry.name).and_then(|cover| cover.as_ref().err());
+        of_node.filter(|why| **why != Waiting::Quarantined).chain(of_instance).chain(of_cover).collect()
+    }
+}

@@ -1,0 +1,130 @@
+use super::search::Search;
+use super::*;
+use crate::story::{Story, calm, mid_failover, name, node_described};
+use policies::{Cause, Command, Documents, Evidence, Step, Verdict};
+use serde_json::{Value, json};
+
+fn board(story: &Story) -> Board {
+    Board::whole(story.state.clone(), Arc::new(story.view.clone()))
+}
+
+fn problems(story: &Story) -> Value {
+    serde_json::to_value(board(story).summary(vec![])).unwrap()["problems"].clone()
+}
+
+fn fail(story: &mut Story, node: &str, why: Waiting) {
+    let (verdict, evidence) = (Verdict::Failed(Cause::Silent), Evidence::default());
+    story.leads(60, Step::Judge { node: name(node), verdict, evidence });
+    story.leads(60, Step::Withhold { node: name(node), why });
+}
+
+fn hold() -> Waiting {
+    Waiting::Hold { place: "the cluster".into(), failed: 2, max: 1, common: None }
+}
+
+/// Beside `web` on n1 and the spares n2 and n3: n4 to n9 in one rack, with `app4` to `app9`, all of the tenant `shop`.
+fn larger() -> Story {
+    let mut story = calm();
+    let mut documents = Documents::default();
+    for number in 4..=9 {
+        let mut node = node_described(number);
+        node.domains.insert("rack".into(), "big".into());
+        documents.nodes.push(node);
+        let instance = format!("name = 'app{number}'\nnode = 'n{number}'\ntenant = 'shop'\npolicy = 'quick'");
+        documents.instances.push(toml::from_str(&instance).unwrap());
+    }
+    story.then(5, "admin", Command::Describe(Box::new(documents)));
+    for number in 4..=9 {
+        let (verdict, evidence) = (Verdict::Healthy, Evidence::default());
+        story.leads(6, Step::Judge { node: name(&format!("n{number}")), verdict, evidence });
+    }
+    story
+}
+
+#[test]
+fn a_stuck_failover_is_one_problem_and_not_three() {
+    let problems = problems(&mid_failover());
+    assert_eq!(problems.as_array().unwrap().len(), 1, "{problems}");
+    assert_eq!(
+        (&problems[0]["code"], &problems[0]["severity"]),
+        (&json!("failover_stuck"), &json!("critical"))
+    );
+    assert_eq!(
+        problems[0]["about"],
+        json!([{ "instance": "web", "node": "n1", "failover": 9, "member": null }])
+    );
+}
+
+#[test]
+fn nodes_that_are_down_for_one_reason_are_one_problem_with_what_they_share() {
+    let mut story = larger();
+    assert_eq!(problems(&story), json!([]));
+    ["n5", "n7"].into_iter().for_each(|node| fail(&mut story, node, hold()));
+    let down = &problems(&story)[0];
+    assert_eq!(
+        (&down["code"], &down["count"], &down["common"]),
+        (&json!("down"), &json!(2), &json!(["rack/big"]))
+    );
+    assert_eq!((&down["reason"]["code"], &down["reason"]["values"]["max"]), (&json!("hold"), &json!(1)));
+}
+
+#[test]
+fn pages_hold_every_match_once_and_trouble_first() {
+    let mut story = larger();
+    fail(&mut story, "n8", hold());
+    let (board, mut seen) = (board(&story), vec![]);
+    let mut search = Search { q: "rack/big app".into(), limit: Some(4), ..Search::default() };
+    for more in [true, false] {
+        let page = board.page(&board.nodes, &search, Board::node_row);
+        assert_eq!((page.matched, page.next.is_some()), (6, more));
+        seen.extend(page.rows.iter().map(|row| row.name.to_string()));
+        search.after = page.next;
+    }
+    assert_eq!(seen, ["n8", "n4", "n5", "n6", "n7", "n9"]);
+    let matched = |search| board.page(&board.nodes, &search, Board::node_row).matched;
+    assert_eq!(matched(Search { state: Some(Condition::Down), ..Search::default() }), 1);
+    assert_eq!(matched(Search { name: Some("n".into()), ..Search::default() }), 0);
+    let racks: Vec<_> =
+        board.racks(&Search::default()).rows.into_iter().map(|it| (it.name, it.rows.len())).collect();
+    assert_eq!(json!(racks), json!([["big", 6], ["r1", 1], ["r2", 1], ["r3", 1]]));
+}
+
+#[test]
+fn a_tenant_learns_that_it_is_protected_and_not_by_what() {
+    let mut story = larger();
+    fail(&mut story, "n4", Waiting::NoFittingSpare { missing: vec![(name("n2"), "kept for web".into())] });
+    let own = board(&story).part(&name("shop"));
+    let page =
+        serde_json::to_value(own.page(&own.instances, &Search::default(), Board::instance_row)).unwrap();
+    assert_eq!(page["counts"], json!({ "down": 1, "running": 5 }));
+    assert_eq!(page["rows"][0]["reasons"][0]["code"], "no_fitting_spare");
+    assert_eq!((&page["rows"][0]["protected"], &page["rows"][1]["protected"]), (&json!(false), &json!(true)));
+    for other in ["web", "n1", "n2", "n3"] {
+        assert!(!page.to_string().contains(other), "{other}: {page}");
+    }
+}
+
+#[test]
+fn a_refusal_keeps_its_evidence_after_the_node_is_back() {
+    let mut story = calm();
+    fail(&mut story, "n1", hold());
+    story.leads(61, Step::Withhold { node: name("n1"), why: Waiting::NoFittingSpare { missing: vec![] } });
+    story.then(62, "admin", Command::Note { text: "no action taken on n1: a note".into() });
+    assert_eq!(refusals::records(&story.events)[0].end, None);
+    story.leads(
+        70,
+        Step::Judge { node: name("n1"), verdict: Verdict::Healthy, evidence: Evidence::default() },
+    );
+    let [record] = &refusals::records(&story.events)[..] else { panic!("{:?}", story.events) };
+    assert_eq!(record.reasons, [hold().to_string(), "no spare left".to_owned()]);
+    assert!(record.verdict.as_ref().unwrap().starts_with("n1 is judged failed"));
+    assert!(record.end.as_ref().unwrap().text.starts_with("n1 is judged healthy"));
+}
+
+#[test]
+fn a_failover_ends_a_refusal() {
+    let (mut held, moved) = (calm(), mid_failover());
+    fail(&mut held, "n1", hold());
+    held.events.extend(moved.events.into_iter().filter(|event| event.text.starts_with("failover f9")));
+    assert_eq!(refusals::records(&held.events)[0].end.as_ref().unwrap().index.0, 9);
+}

@@ -1,0 +1,19 @@
+//! What the API keeps in this member's memory between requests. Losing it costs a sign-in link at worst.
+
+use super::board::Boards;
+use super::web::door::Door;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+#[derive(Default)]
+pub struct Kept {
+    door: Mutex<Door>,
+    pub(super) boards: Boards,
+    /// Held from the check of an owner's order until its commit, because the next one's check depends on it.
+    pub(super) owners_order: tokio::sync::Mutex<()>,
+}
+
+impl Kept {
+    pub(super) fn door(&self) -> MutexGuard<'_, Door> {
+        self.door.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,107 @@
+//! Hands a browser's request to the API, and asks the leader where the API would redirect.
+//!
+//! Why it exists: a browser takes its cookie to no other origin. What it never does: show this member's certificate, so the
+//! leader grants what the session grants and a release without sessions grants nothing; or send a change twice.
+
+use super::session::{self, Session};
+use crate::api::{ApiState, Code, Problem, TENANT_TOKEN};
+use crate::clock;
+use axum::body::{Body, Bytes};
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use std::time::Duration;
+
+/// The page sends reasons and keys of policies. Inventories go to the API's own listener.
+pub(super) const BODY_BYTES_MAX: usize = 64 << 10;
+/// Members are in one site, or a few milliseconds apart.
+const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
+/// Well below `api.header_time_max`, after which the leader closes an idle connection.
+const IDLE_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(super) struct Forward {
+    state: ApiState,
+    http: reqwest::Client,
+}
+
+impl Forward {
+    pub(super) fn new(state: ApiState, tls: rustls::ClientConfig) -> Result<Forward, reqwest::Error> {
+        let http = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls)
+            .redirect(reqwest::redirect::Policy::none())
+            .no_proxy()
+            .connect_timeout(CONNECT_TIME_MAX)
+            .pool_idle_timeout(IDLE_MAX)
+            .build()?;
+        Ok(Forward { state, http })
+    }
+
+    async fn ask_leader(
+        &self,
+        method: Method,
+        url: &str,
+        shown: HeaderValue,
+        body: Bytes,
+    ) -> Result<Response, Problem> {
+        let later = |error| Problem::new(Code::NotYet, format!("{error}; nothing was changed"), "try again");
+        let reads = method.is_safe();
+        let sent = self.http.request(method, url).header(header::AUTHORIZATION, shown).body(body).send();
+        let limit = Duration::from_millis(self.state.config.api.request_time_max.0);
+        let answer = match tokio::time::timeout(limit, sent).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(error)) if error.is_connect() => return Err(later("the leader cannot be reached")),
+            Ok(Err(_)) | Err(_) if reads => return Err(later("the leader did not answer")),
+            Ok(Err(_)) | Err(_) => return Err(Problem::outcome_unknown()),
+        };
+        match answer.status() {
+            StatusCode::TEMPORARY_REDIRECT => Err(later("the leader is changing")),
+            StatusCode::UNAUTHORIZED => Err(Problem::new(
+                Code::NotAllowed,
+                "this member accepts your session, but the leader does not; nothing was changed",
+                "copy the token's entry to every member's tokens.toml, and check that all members run this release",
+            )),
+            status => {
+                let kept = [header::CONTENT_TYPE, header::CACHE_CONTROL, crate::api::CONSOLE_HOW];
+                let headers =
+                    kept.into_iter().filter_map(|it| Some((it.clone(), answer.headers().get(it)?.clone())));
+                let headers: HeaderMap = headers.collect();
+                Ok((status, headers, Body::from_stream(answer.bytes_stream())).into_response())
+            }
+        }
+    }
+}
+
+pub(super) async fn in_session(
+    State(forward): State<Forward>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    let (seal, now) = (&forward.state.seal, clock::wall());
+    let (mut head, body) = request.into_parts();
+    let sealed = session::sealed_in(&head.headers).ok_or_else(Session::over)?;
+    let session = Session::open(seal, sealed, now).ok_or_else(Session::over)?;
+    let mut shown =
+        HeaderValue::try_from(format!("{} {sealed}", Session::SCHEME)).map_err(|_| Session::over())?;
+    shown.set_sensitive(true);
+    head.headers.remove(TENANT_TOKEN);
+    head.headers.insert(header::AUTHORIZATION, shown.clone());
+    let limit = Duration::from_millis(forward.state.config.api.request_time_max.0);
+    let Ok(Ok(body)) = tokio::time::timeout(limit, axum::body::to_bytes(body, BODY_BYTES_MAX)).await else {
+        let error = "the request is too large or too slow for the web console; nothing was changed";
+        return Err(Problem::new(Code::TooLarge, error, "use hactl"));
+    };
+    let method = head.method.clone();
+    let mut response = next.run(Request::from_parts(head, Body::from(body.clone()))).await;
+    if response.status() == StatusCode::TEMPORARY_REDIRECT
+        && let Some(url) = response.headers().get(header::LOCATION).and_then(|url| url.to_str().ok())
+    {
+        let url = url.to_owned();
+        response = forward.ask_leader(method, &url, shown, body).await?;
+    }
+    if let Some(session) = session.renewed(now).filter(|_| response.status().is_success()) {
+        response.headers_mut().insert(header::SET_COOKIE, session.cookie(seal)?);
+    }
+    Ok(response)
+}

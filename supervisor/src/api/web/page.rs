@@ -1,0 +1,63 @@
+//! The page's files, which are part of the program (`supervisor/console`).
+//!
+//! Browsers ask again each time, so an upgraded member never shows an old page with a new API.
+
+use super::POLICY;
+use axum::Router;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::IntoResponse;
+use axum::routing::get;
+
+macro_rules! files {
+    ($($name:literal)*) => { &[$(($name, include_bytes!(concat!("../../../console/", $name)))),*] };
+}
+
+const FILES: &[(&str, &[u8])] = files![
+    "index.html" "style.css" "icon.svg" "app.js" "api.js" "dom.js" "words.js" "live.js" "orders.js" "parts.js"
+    "sign-in.js" "overview.js" "map.js" "lists.js" "failovers.js" "waterfall.js" "instance.js" "node.js" "events.js"
+    "policies.js" "terminal/index.html" "terminal/terminal.js" "terminal/xterm.mjs" "terminal/xterm.css"
+    "terminal/LICENSE"
+];
+
+pub(super) fn router() -> Router {
+    FILES.iter().fold(Router::new(), |router, &(name, bytes)| {
+        let kind = match name.rsplit_once('.').map(|(_, ending)| ending) {
+            Some("html") => "text/html; charset=utf-8",
+            Some("css") => "text/css; charset=utf-8",
+            Some("js" | "mjs") => "text/javascript; charset=utf-8",
+            Some("svg") => "image/svg+xml",
+            Some(_) | None => "text/plain; charset=utf-8",
+        };
+        // xterm.js writes style elements, so it has a page to itself.
+        let policy = match name {
+            "terminal/index.html" => POLICY.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'"),
+            _ => POLICY.to_owned(),
+        };
+        let tag = format!("\"{}\"", blake3::hash(bytes));
+        let headers = [
+            (header::CONTENT_TYPE, kind.to_owned()),
+            (header::CONTENT_SECURITY_POLICY, policy),
+            (header::CACHE_CONTROL, "no-cache".to_owned()),
+            (header::ETAG, tag.clone()),
+        ];
+        let answer = move |asked: HeaderMap| async move {
+            match asked.get(header::IF_NONE_MATCH).is_some_and(|known| *known == *tag) {
+                true => (StatusCode::NOT_MODIFIED, headers).into_response(),
+                false => (headers, bytes).into_response(),
+            }
+        };
+        router.route(&format!("/{}", name.trim_end_matches("index.html")), get(answer))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_without_the_terminal_is_under_150_kb() {
+        let page = FILES.iter().filter(|(name, _)| !name.starts_with("terminal/"));
+        let bytes: usize = page.map(|(_, bytes)| bytes.len()).sum();
+        assert!(bytes < 150_000, "{bytes}");
+    }
+}
