@@ -1,9 +1,9 @@
-//! `hactl instance start`: powers on the nodes of instances that are off, group by group.
+//! `hactl instance cold-start`: powers on the nodes of instances that are off, group by group.
 //!
 //! Every step is an ordinary order. Maintenance keeps a node that waits for its turn from being failed over, and expires by
 //! itself if this program is interrupted. Repeating the command goes on where it stopped.
 
-use crate::args::Start;
+use crate::args::ColdStart;
 use crate::inventory::with_upgrade_hint;
 use crate::output::say;
 use crate::run::{Done, Failure, Session};
@@ -43,7 +43,7 @@ fn rank(instance: &InstanceLine) -> Result<i64, Failure> {
 }
 
 impl Session {
-    pub(crate) async fn start(&self, start: Start) -> Done {
+    pub(crate) async fn cold_start(&self, start: ColdStart) -> Done {
         let records: Comparison = self.client.get("/v1/verify").await.map_err(with_upgrade_hint)?;
         if records.unverified.is_some() {
             let why = "the cluster's records may be out of date, so an instance could start twice; run `hactl verify`";
@@ -120,7 +120,7 @@ impl Session {
     }
 
     /// Each group until the latest time at which it can be up.
-    async fn hold_back(&self, groups: &BTreeMap<i64, Vec<Dark>>, start: &Start) -> Result<(), Failure> {
+    async fn hold_back(&self, groups: &BTreeMap<i64, Vec<Dark>>, start: &ColdStart) -> Result<(), Failure> {
         let mut lasts = self.timeout();
         for group in groups.values() {
             let turns = u32::try_from(group.len()).unwrap_or(u32::MAX);
@@ -139,7 +139,7 @@ impl Session {
         Ok(())
     }
 
-    async fn start_group(&self, group: &[Dark], start: &Start) -> Result<(), Failure> {
+    async fn start_group(&self, group: &[Dark], start: &ColdStart) -> Result<(), Failure> {
         for Dark { node, .. } in group.iter().filter(|it| it.is_off) {
             self.tell_node(node, "power", &Powering { on: true, reason: start.reason.clone() }).await?;
             say(&format!("powering on {node}\n"))?;

@@ -1,6 +1,6 @@
 //! The verbs about instances.
 
-use super::{Force, Wait, Watch, Yes};
+use super::{Force, NodeConsole, Wait, Watch, Yes};
 use clap::{Args, Subcommand};
 use std::time::Duration;
 
@@ -37,9 +37,9 @@ pub(crate) enum InstanceVerb {
     /// Instances start in the order of their label `start-order` (a number; default 0), and each group waits for the one before.
     /// Their nodes are in maintenance until they are up, so that none is failed over meanwhile.
     #[command(
-        after_help = "Example:\n  hactl instance start --all --reason 'mains are back'\n  hactl instance start db web --reason 'PDU replaced' --dry-run"
+        after_help = "Example:\n  hactl instance cold-start --all --reason 'mains are back'\n  hactl instance cold-start db web --reason 'PDU replaced' --dry-run"
     )]
-    Start(Start),
+    ColdStart(ColdStart),
     /// After a restore or recovery, record that an instance runs on another node.
     ///
     /// Touches no server. The node on record becomes a cordoned spare.
@@ -72,6 +72,33 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Shut an instance's operating system down. It stays off and does not fail over.
+    #[command(after_help = "Example:\n  hactl instance shutdown web --reason 'not needed this week' --wait")]
+    Shutdown(PowerOrder),
+    /// Start an instance that was shut down.
+    ///
+    /// It is protected again after the policy's takeover.start_deadline, and fails over then if it has not come up.
+    #[command(after_help = "Example:\n  hactl instance start web --reason 'needed again' --wait")]
+    Start {
+        /// Instance name.
+        name: String,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Shut an instance down, wait until it is off, and start it.
+    ///
+    /// If this command is interrupted, the instance stays off until `instance start`.
+    #[command(after_help = "Example:\n  hactl instance reboot web --reason 'new kernel' --yes web")]
+    Reboot(PowerOrder),
+    /// Send an NMI to crash an instance's kernel and get a dump.
+    #[command(after_help = "Example:\n  hactl instance nmi web --reason 'hangs, need a dump'")]
+    Nmi(PowerOrder),
+    /// Show an instance's serial console, or attach to it.
+    #[command(after_help = "Example:\n  hactl instance console web --once\n  hactl instance console web -i")]
+    Console(NodeConsole),
     /// Stop protecting an instance.
     ///
     /// It keeps running with its volumes and ports, and its node stays cordoned until `node uncordon`. To stop it too, first
@@ -93,7 +120,7 @@ pub(crate) enum InstanceVerb {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Start {
+pub(crate) struct ColdStart {
     /// Instance names.
     #[arg(required_unless_present = "all", conflicts_with = "all")]
     pub(crate) name: Vec<String>,
@@ -112,4 +139,17 @@ pub(crate) struct Start {
     /// Print the order and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PowerOrder {
+    /// Instance name.
+    pub(crate) name: String,
+    /// Reason, recorded in the event log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    #[command(flatten)]
+    pub(crate) yes: Yes,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
 }

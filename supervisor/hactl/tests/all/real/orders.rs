@@ -63,7 +63,7 @@ async fn records_that_the_servers_do_not_confirm_are_armed_only_by_force() {
     assert!(run("status").1.contains("Next:  hactl verify"));
     let (code, said, _) = run("verify");
     assert!(code == 1 && said.contains("node/n1: should run web, but it sends no heartbeat"), "{said}");
-    assert!(run("instance start --all --reason x").2.contains("could start twice"));
+    assert!(run("instance cold-start --all --reason x").2.contains("could start twice"));
     assert_eq!(run("instance adopt web --node s1 --reason seen").0, 0);
     let (code, _, told) = run("arm --reason x");
     assert!(code == 1 && told.contains("node/s1 should run web"), "{told}");
