@@ -8,6 +8,8 @@ use crate::answer;
 use crate::config::{ASK_EVERY, Config, PathConfig};
 use crate::hardware;
 use crate::inventory::{self, Inventory, NotSent};
+use crate::learner::Learner;
+use crate::roster::ROSTER_BYTES_MAX;
 use crate::watched::Watched;
 use crate::wire::{BEAT_BYTES, Beat, NodeTag, encode};
 use nix::time::{ClockId, clock_gettime};
@@ -31,6 +33,7 @@ pub struct Beacon {
     /// Heartbeats that were sent, if members are to answer.
     asking: Option<u64>,
     paths: Vec<Way>,
+    learner: Option<Learner>,
 }
 
 #[derive(Debug)]
@@ -70,7 +73,12 @@ impl Beacon {
     ///
     /// # Errors
     /// If the threads that watch files cannot be started.
-    pub fn new(config: Config) -> io::Result<Self> {
+    pub fn new(mut config: Config) -> io::Result<Self> {
+        let learner = Learner::new(&config);
+        for (path, members) in config.paths.iter_mut().zip(learner.iter().flat_map(Learner::members)) {
+            // The configured members choose the address family.
+            (path.bind, path.members) = (Some(path.source()), members);
+        }
         let watched = Arc::new(Watched::start(&config)?);
         let way = |config: PathConfig| Way {
             send_fails: vec![false; config.members.len()],
@@ -86,6 +94,7 @@ impl Beacon {
             watched,
             asking: config.watchdog.map(|_| 0),
             paths: config.paths.into_iter().map(way).collect(),
+            learner,
         })
     }
 
@@ -131,6 +140,23 @@ impl Beacon {
             }
         }
         heard.into_iter().map(|answer| (answer.member, mono(answer.sequence))).collect()
+    }
+
+    /// Reads the members' lists of themselves, and sends to new ones from then on. Gives a line for the log if there is news.
+    pub fn learn(&mut self) -> Option<String> {
+        let learner = self.learner.as_mut()?;
+        let mut buffer = [0; ROSTER_BYTES_MAX + 1];
+        for socket in self.paths.iter().filter_map(|way| way.socket.as_ref()) {
+            for _ in 0..ANSWERS_AT_ONCE_MAX {
+                let Ok(length) = socket.recv(&mut buffer) else { break };
+                learner.hear(buffer.get(..length)?);
+            }
+        }
+        let line = learner.step()?;
+        for (way, members) in self.paths.iter_mut().zip(learner.members()) {
+            (way.send_fails, way.config.members) = (vec![false; members.len()], members);
+        }
+        Some(line)
     }
 
     pub fn watched(&self) -> Arc<Watched> {

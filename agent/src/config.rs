@@ -35,6 +35,8 @@ pub struct Config {
     pub key: Key,
     /// The file that the key stands in.
     pub key_file: PathBuf,
+    /// Where it keeps the members that it has learnt.
+    pub members_file: PathBuf,
     /// This life of its operating system.
     pub boot: BootId,
     pub epoch: EpochSource,
@@ -207,6 +209,10 @@ impl Config {
             node,
             key,
             key_file,
+            members_file: match file == Path::new("/etc/ha-agent/agent.toml") {
+                true => PathBuf::from("/var/lib/ha-agent/members"),
+                false => file.with_extension("members"),
+            },
             boot,
             epoch,
             interval,

@@ -7,7 +7,8 @@
 //! the key. [`ask`] reads the arguments of the agent's process.
 //! Why it exists: a node that says every 250 ms that it lives, which life it is and that its disk still takes writes
 //! is judged dead sooner and wrongly less often than one that is only asked from outside.
-//! What it never does: it obeys no datagram, decides nothing about any other node, and carries no secret but the node's own
+//! What it never does: it obeys no datagram but the members' list of themselves ([`roster`]),
+//! decides nothing about any other node, and carries no secret but the node's own
 //! key.
 
 pub mod answer;
@@ -20,6 +21,8 @@ pub mod join;
 pub mod kept;
 pub mod kexec;
 pub mod key;
+mod learner;
+pub mod roster;
 pub mod standby;
 pub mod watchdog;
 pub mod watched;

@@ -200,6 +200,9 @@ fn beat_until_event(
         if let Some(watchdog) = watchdog {
             beacon.hear().into_iter().for_each(|(member, sent)| watchdog.heard(member, sent));
         }
+        if let Some(line) = beacon.learn() {
+            say(format_args!("{line}"));
+        }
         // After a heartbeat: members believe only a life that they hear.
         if let Some(hardware) = looks.and_then(|looks| looks.try_recv().ok()) {
             match beacon.tell(&hardware.capabilities) {

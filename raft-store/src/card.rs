@@ -84,6 +84,8 @@ pub(crate) struct Card {
     pub(crate) removed_at: Option<u64>,
     /// Only in the welcome of an old copy.
     pub(crate) witness: Option<Witness>,
+    /// Where the sender receives heartbeats.
+    pub(crate) heartbeats: Option<std::net::SocketAddr>,
     /// The sender's clocks (`time.rs`), in milliseconds since 1970.
     pub(crate) steady: i64,
     pub(crate) system: i64,

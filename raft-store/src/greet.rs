@@ -11,8 +11,10 @@ use crate::store::{Store, StoreEvent};
 use crate::types::{Types, Vote};
 use openraft::raft::VoteRequest;
 use openraft::{Raft, ServerState};
-use policies::MemberId;
+use policies::{LogIndex, MemberId};
+use std::collections::BTreeMap;
 use std::mem::discriminant;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -152,6 +154,19 @@ impl Store {
     pub fn accept_copy(&self) {
         self.standing().known().copied = false;
         self.standing().greet.notify_one();
+    }
+
+    /// Tells the other members where this one receives heartbeats.
+    pub fn announce(&self, heartbeats: Option<SocketAddr>) {
+        self.standing().known().heartbeats = heartbeats;
+        self.standing().greet.notify_one();
+    }
+
+    /// The entry that set the members, and what each has announced since this process started.
+    pub fn heartbeat_addresses(&self) -> (LogIndex, BTreeMap<MemberId, Option<SocketAddr>>) {
+        let members = Arc::clone(&self.inner.raft.metrics().borrow().membership_config);
+        let addresses = members.nodes().map(|(id, _)| (MemberId(*id), self.standing().heartbeats_of(*id)));
+        (LogIndex(members.log_id().map_or(0, |id| id.index)), addresses.collect())
     }
 
     /// True for a member that an operator has removed.

@@ -12,6 +12,7 @@ use crate::types::{Address, LogId};
 use openraft::metrics::RaftMetrics;
 use policies::{MemberId, causes};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -79,6 +80,7 @@ struct Peer {
     /// Another process that called under its id, and whether `run` has answered since. After a restart it would not have.
     caller: Option<(u64, bool)>,
     clone: Option<(String, Instant)>,
+    heartbeats: Option<SocketAddr>,
 }
 
 #[derive(Debug)]
@@ -88,6 +90,7 @@ pub(crate) struct Known {
     pub(crate) stage: Stage,
     pub(crate) seen: BTreeMap<u64, Mark>,
     pub(crate) copied: bool,
+    pub(crate) heartbeats: Option<SocketAddr>,
     diverged: bool,
     steady: i64,
     peers: BTreeMap<u64, Peer>,
@@ -122,6 +125,7 @@ impl Standing {
             seen: past.seen.clone(),
             copied: past.copied || past.born.zip(born).is_some_and(|(was, is)| was != is),
             diverged: false,
+            heartbeats: None,
             steady: time::system(),
             peers: BTreeMap::new(),
             past,
@@ -186,6 +190,7 @@ impl Standing {
             diverged: known.diverged,
             removed_at,
             witness: None,
+            heartbeats: known.heartbeats,
             steady: known.steady.saturating_add(now),
             system: time::system().saturating_add(now),
         }
@@ -246,6 +251,7 @@ impl Standing {
         let (steady, system) = (card.steady.saturating_sub(now), card.system.saturating_sub(now));
         them.card = Some((Card { steady, system, ..card.clone() }, Instant::now()));
         if them.run == Some(card.run) {
+            them.heartbeats = card.heartbeats;
             let seen = known.seen.entry(peer).or_default();
             if card.mark.step > seen.step {
                 *seen = card.mark;
@@ -331,6 +337,11 @@ impl Standing {
             .values()
             .filter_map(|it| it.card.as_ref())
             .any(|(card, _)| card.removed_at > applied)
+    }
+
+    pub(crate) fn heartbeats_of(&self, id: u64) -> Option<SocketAddr> {
+        let known = self.known();
+        if id == self.me { known.heartbeats } else { known.peers.get(&id)?.heartbeats }
     }
 
     /// Looks at the wall clock, and gives the cluster's time as an offset from CLOCK_BOOTTIME.

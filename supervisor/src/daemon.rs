@@ -128,6 +128,10 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let outside = Arc::new(Devices::new(seal.clone(), home.providers()));
     let executor = Executor::new(store.clone(), Arc::clone(&outside));
     let ears = Ears::of(|commands, batches| ingest.run(commands, batches));
+    let roster =
+        crate::roster::tend(store.clone(), config.member.heartbeat_addr.clone(), ears.commands.clone());
+    // The runtime reports the end of the store or the ingest.
+    notices.spawn(roster.then(|()| std::future::pending()));
     let (me, domain) = (config.me(), config.member.domain.clone());
     let runtime = Runtime {
         store: store.clone(),

@@ -3,7 +3,8 @@
 //! Why it exists: heartbeats never enter the log or the engine; they are read in batches, proved, and folded into the
 //! watch table here, for less than 1 µs of CPU time each, and only changes go out.
 //! What it never does: no judgement, no task for a node, no answer to a datagram but to a heartbeat that wants one and
-//! passes every test ([`answer`]). A datagram that fails any test moves a counter and nothing else.
+//! passes every test ([`answer`]), and now and then the list of members (`roster.rs`).
+//! A datagram that fails any test moves a counter and nothing else.
 //!
 //! Replay. A beat counts only if its sequence is above the newest of its life. The sequence is one for all paths, so
 //! the copy over the second path is the *same* sequence (a duplicate, as it should be, which shows only that this path
@@ -13,6 +14,7 @@
 
 mod answer;
 pub(crate) mod join;
+mod roster;
 
 use crate::{clock, flight};
 pub use answer::Answered;
@@ -74,6 +76,8 @@ pub enum Command {
     Forget {
         node: NodeId,
     },
+    /// Tell agents these members from now on.
+    Roster(ha_agent::roster::Roster),
     /// Tell what each node said last; `None` for one that was never heard.
     Snapshot(oneshot::Sender<BTreeMap<NodeId, Option<Seen>>>),
 }
@@ -270,6 +274,7 @@ fn drain(socket: &UdpSocket, buffers: &mut [[u8; BUFFER_BYTES]], table: &mut Tab
                 continue;
             }
             table.datagram(datagram, now);
+            table.send_roster(socket.as_raw_fd(), from.as_ref());
             outbox.put(from, table.take_answer());
         }
         outbox.send(socket.as_raw_fd(), &table.counters.answered);
@@ -321,6 +326,9 @@ struct Peer {
     told: Option<(policies::BootId, u64)>,
     /// The newest heartbeat that was answered.
     answered: Option<(policies::BootId, u64)>,
+    /// Heartbeats since it booted or the members changed.
+    beats: u64,
+    paths_min: u8,
 }
 
 /// Who is who, and the watch table. No I/O: time and datagrams are arguments.
@@ -332,6 +340,7 @@ pub struct Table {
     slots: HashMap<NodeTag, Slot>,
     counters: Arc<Counters>,
     answers: Answers,
+    rosters: roster::Rosters,
     /// The key of join codes, and where requests go.
     joins: Option<(Key, mpsc::Sender<join::Joining>)>,
     news: Vec<(NodeId, Change)>,
@@ -352,6 +361,7 @@ impl Table {
             slots: HashMap::new(),
             counters,
             answers: Answers::default(),
+            rosters: roster::Rosters::default(),
             joins: None,
             news: vec![],
             found: vec![],
@@ -371,6 +381,7 @@ impl Table {
         match command {
             Command::Enroll { node, key, limits } => self.enroll(node, key, limits, now),
             Command::Forget { node } => self.forget(&node),
+            Command::Roster(roster) => self.set_roster(roster),
             Command::Snapshot(answer) => {
                 let peers = (0..).map(Slot).zip(&self.peers);
                 let seen = peers
@@ -400,8 +411,19 @@ impl Table {
                 error!(%node, other = %peer.node, %tag, "cannot monitor node: two node names have the same tag; rename one");
                 return;
             }
-            Some(peer) => peer.key = key,
-            None => *place = Some(Peer { node, tag, key, newest: None, told: None, answered: None }),
+            Some(peer) => (peer.key, peer.paths_min) = (key, limits.paths_min),
+            None => {
+                *place = Some(Peer {
+                    node,
+                    tag,
+                    key,
+                    newest: None,
+                    told: None,
+                    answered: None,
+                    beats: 0,
+                    paths_min: limits.paths_min,
+                });
+            }
         }
         self.slots.insert(tag, slot);
         self.watch.enroll(slot, limits, now);
@@ -450,6 +472,7 @@ impl Table {
             self.watch.came_by(slot, beat.path);
             return count(&counters.duplicate);
         }
+        self.rosters.consider(&beat, peer);
         peer.newest = Some((beat.said.boot, beat.sequence));
         self.answers.consider(&beat, &peer.key, &mut peer.answered);
         count(&counters.accepted);

@@ -3,7 +3,7 @@
 //! What this is: per machine, network path and member one UDP socket; what the agent sends to it goes on to the member
 //! as long as cable, supply and switch port let it pass.
 //! Why it exists: so the agent is the real one, and cutting a cable or closing a port really cuts it off.
-//! What it never does: it reads or changes no datagram.
+//! What it never does: it changes no datagram, and passes on no list of members: the agent would send past its card.
 
 use super::world::World;
 use policies::NodeId;
@@ -46,7 +46,8 @@ async fn forward(socket: UdpSocket, world: Arc<World>, node: NodeId, index: usiz
             }
         };
         let Some(datagram) = datagram.get(..received) else { continue };
-        if world.passes(&node, index)
+        if !datagram.starts_with(&ha_agent::roster::HEAD)
+            && world.passes(&node, index)
             && let Err(error) = socket.send_to(datagram, &member).await
         {
             debug!(%node, %member, %error, "forward a heartbeat");

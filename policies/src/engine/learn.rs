@@ -91,6 +91,11 @@ impl Engine {
                 }
                 self.recheck(now);
             }
+            // Its volumes were compared with another node.
+            Command::Adopt { .. } => {
+                self.memory.checks = Checks::default();
+                self.recheck(now);
+            }
             // It begins with a fresh reading.
             Command::Drill { node, .. } => self.polls.set(node, Some(now)),
             Command::ByHand { .. }
@@ -109,7 +114,6 @@ impl Engine {
             | Command::Cancel { .. }
             | Command::Withdraw { .. }
             | Command::Distrust { .. }
-            | Command::Adopt { .. }
             | Command::Retire { .. }
             | Command::Backup { .. }
             | Command::Release { .. } => {}

@@ -287,3 +287,31 @@ fn a_bad_configuration_is_named_with_its_line_and_nothing_is_sent() {
     assert!(!error.contains("abab"), "{error}");
     assert!(rig.rest(0).is_empty());
 }
+
+#[test]
+fn a_member_is_learnt_from_another_and_outlasts_a_restart_but_not_a_watchdog() {
+    let mut rig = Rig::new();
+    let [first, second] = [0, 1].map(|member| rig.members[member].local_addr().unwrap());
+    let (file, key_text) = (rig.file("agent.toml"), key().to_hex().to_string());
+    let text = format!(
+        "node = 'n1'\nkey = '{key_text}'\ninterval = '20ms'\ninventory = false\npaths = [{{ name = 'a', members = ['{first}'] }}]\n"
+    );
+    fs::write(&file, &text).unwrap();
+    rig.start(&file);
+    let (_, agent) = rig.members[0].recv_from(&mut [0; BEAT_BYTES]).unwrap();
+    let roster = ha_agent::roster::Roster { version: 1, members: [(MemberId(2), Some(second))].into() };
+    rig.members[0].send_to(&roster.encode(&key()), agent).unwrap();
+    rig.next(1);
+    rig.end(Signal::SIGHUP);
+    for (more, remembers) in [("", true), ("[watchdog]\ndevice = '/nowhere'\n", false)] {
+        fs::write(&file, format!("{text}{more}")).unwrap();
+        let newest = [0, 1].into_iter().flat_map(|member| rig.rest(member)).map(|beat| beat.sequence).max();
+        rig.members[0].set_nonblocking(false).unwrap();
+        rig.start(&file);
+        for _ in 0..2 {
+            assert!(Some(rig.next(0).sequence) > newest);
+        }
+        rig.end(Signal::SIGHUP);
+        assert_eq!(!rig.rest(1).is_empty(), remembers);
+    }
+}

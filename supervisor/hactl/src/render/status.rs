@@ -89,7 +89,11 @@ fn headline(
     } else if all == 0 {
         (Tone::Strong, "No instances to protect yet".to_owned(), Some("hactl apply -f FILE"))
     } else if !status.armed.armed {
-        stopped("the cluster is disarmed", "hactl arm --reason TEXT")
+        let is_unverified = status.attention.iter().any(|it| it.about == "cluster");
+        stopped(
+            "the cluster is disarmed",
+            if is_unverified { "hactl verify" } else { "hactl arm --reason TEXT" },
+        )
     } else if status.coverage.is_none() {
         stopped("the leader has not checked the spares yet", "hactl status --watch")
     } else if unprotected >= all {

@@ -93,3 +93,39 @@ async fn a_backup_and_a_copied_directory_start_disarmed() {
     let (_member, client) = start(&home("new"));
     is_unverified(&client, "restored from the backup").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_agent_is_told_where_a_new_member_listens() {
+    use ha_agent::wire::{Beat, NodeTag, encode};
+    let dir = tempfile::tempdir().unwrap();
+    let (one, two) = (Home::new(dir.path().join("m1")), Home::new(dir.path().join("m2")));
+    let (first, second, bundle, now) =
+        (addresses(), addresses(), dir.path().join("bundle"), jiff::Timestamp::now());
+    init::init(&one, MemberId(1), "prod", first.clone(), now).unwrap();
+    init::invite(&one, MemberId(2), second.clone(), &bundle, now).unwrap();
+    init::join(&two, &bundle).unwrap();
+    let ((_one, client), _two) = (start(&one), start(&two));
+    describe_and_arm(&client).await;
+    post(&client, "/v1/members", json!({"id": 2, "member_addr": second.member, "api_addr": second.api}))
+        .await;
+    let (key, agent) =
+        (ha_agent::key::Key::new([0xab; 32]), tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap());
+    let said = policies::Heartbeat {
+        boot: policies::BootId(1),
+        epoch: policies::Epoch(0),
+        write_age: None,
+        last_gasp: None,
+    };
+    let (deadline, mut buffer) = (std::time::Instant::now() + PATIENCE, [0; 512]);
+    for sequence in 1.. {
+        assert!(std::time::Instant::now() < deadline, "m2 was never named");
+        let beat = Beat { node: NodeTag::of("n1"), path: 0, sequence, asks: false, said };
+        agent.send_to(&encode(&beat, &key), &first.heartbeat).await.unwrap();
+        if let Ok(length) = tokio::time::timeout(PATIENCE / 400, agent.recv(&mut buffer)).await {
+            let roster = ha_agent::roster::Roster::verify(&buffer[..length.unwrap()], &key).unwrap();
+            if roster.members.get(&MemberId(2)) == Some(&second.heartbeat.parse().ok()) {
+                return;
+            }
+        }
+    }
+}

@@ -60,7 +60,7 @@ async fn records_that_the_servers_do_not_confirm_are_armed_only_by_force() {
     assert!(!backups.join("ha-20200101T000000Z.backup").exists());
 
     propose(&daemon, Command::Distrust { reason: "restored".into() }).await;
-    assert!(run("status").1.contains("Next:  hactl verify"));
+    assert!(run("status").1.contains("disarmed\nNext:  hactl verify"));
     let (code, said, _) = run("verify");
     assert!(code == 1 && said.contains("node/n1: should run web, but it sends no heartbeat"), "{said}");
     assert!(run("instance start --all --reason x").2.contains("could start twice"));
