@@ -3,29 +3,23 @@
 
 import { Refused, forget, get, isOwner, send, session } from './api.js';
 import { $, h, icon, show } from './dom.js';
-import { eventsPage } from './events.js';
-import { failoverPage, failoversPage, heldPage } from './failovers.js';
-import { instancePage } from './instance.js';
-import { instancesPage, nodesPage } from './lists.js';
 import { follow } from './live.js';
-import { mapPage } from './map.js';
-import { nodePage } from './node.js';
 import { problemText } from './orders.js';
 import { overviewPage, verdict } from './overview.js';
 import { crumb, head } from './parts.js';
-import { policiesPage, policyPage } from './policies.js';
-import { signIn } from './sign-in.js';
 import { cap, clock } from './words.js';
+
+const later = (page) => async (name, chosen) => (await import('./pages.js'))[page](name, chosen);
 
 const PAGES = new Map(Object.entries({
   '': { title: 'Overview', list: overviewPage },
-  map: { title: 'Map', list: mapPage },
-  nodes: { title: 'Nodes', list: nodesPage, one: nodePage },
-  instances: { title: 'Instances', owners: 'Your servers', list: instancesPage, one: instancePage },
-  failovers: { title: 'Failovers', owners: 'Failovers', list: failoversPage, one: failoverPage },
-  events: { title: 'Events', owners: 'Events', list: eventsPage },
-  policies: { title: 'Policies', list: policiesPage, one: policyPage },
-  held: { one: heldPage },
+  map: { title: 'Map', list: later('mapPage') },
+  nodes: { title: 'Nodes', list: later('nodesPage'), one: later('nodePage') },
+  instances: { title: 'Instances', owners: 'Your servers', list: later('instancesPage'), one: later('instancePage') },
+  failovers: { title: 'Failovers', owners: 'Failovers', list: later('failoversPage'), one: later('failoverPage') },
+  events: { title: 'Events', owners: 'Events', list: later('eventsPage') },
+  policies: { title: 'Policies', list: later('policiesPage'), one: later('policyPage') },
+  held: { one: later('heldPage') },
 }));
 
 let view, overview;
@@ -139,12 +133,14 @@ async function start() {
   const me = await redeem().catch(note);
   const welcome = me ? { me } : await send('GET', '/v1/session').catch(note);
   session.me = welcome?.me;
-  if (!session.me) return show($('main'), signIn(welcome?.clouds ?? [], refusal));
+  if (!session.me) return show($('main'), (await import('./sign-in.js')).signIn(welcome?.clouds ?? [], refusal));
   await open(false);
   follow(refresh, () => {
     trouble = new Refused({ code: 'unreachable', error: 'this member has been silent for 12 s' });
     drawFrame();
   });
+  // While the member still answers, and is of the same release.
+  requestAnimationFrame(() => setTimeout(() => import('./pages.js')));
 }
 
 $('skip').onclick = (event) => { event.preventDefault(); $('main').focus(); };
