@@ -49,7 +49,14 @@ build: ## Build everything that runs, optimised
 quick: ## Check what a change touches, in seconds: format, lints, quick tests (BASE=main: all that has come since main)
 	@.ci/quick
 
-test: tools fmt-check tidy clippy unit smoke real ## Format, lints, all tests; installs what they need (.ci/tools)
+test: tools fmt-check tidy clippy unit smoke real test-console ## Format, lints, all tests; installs what they need (.ci/tools)
+
+.PHONY: test-console bench-console
+test-console: programs ## The web console in Chromium, with real members; screenshots of failures in target/console (SCENES=1: of each scene)
+	@.ci/timed $@ sh -ec 'for test in chaos-tests/console/*.test.mjs; do node $$test; done'
+
+bench-console: $(if $(PROGRAMS),,build) ## Measure the web console's first paint, delay and search (PROGRAMS=DIR: of another build)
+	@PROGRAMS="$(or $(PROGRAMS),target/release)" RUNS=$(RUNS) node chaos-tests/console/bench.mjs
 
 test-chaos: build ## Break the real programs (root; otherwise SKIPPED): 20 scenarios; SOAK=1h: by chance, as long (SEED=n)
 	@.ci/chaos-tools

@@ -1,0 +1,142 @@
+// An owner's servers, with OpenIPMI's BMCs, whose serial ports end here.
+
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { writeFileSync } from 'node:fs';
+import { createServer } from 'node:net';
+import test from 'node:test';
+import { audit } from './audit.mjs';
+import { Cluster, HOST, apiOf, consoleOf } from './cluster.mjs';
+import { until } from './support.mjs';
+
+/** What only the other project has: its instance, node, volume, name and reason. */
+const OTHERS = /web-2|node-2|vol-2|bank|bob|payroll/;
+
+test('an owner’s console', async (t) => {
+  const cluster = await Cluster.start(t, 'owner', 2);
+  const step = (name, body) => cluster.browser.step(t, name, body);
+  const serial = { typed: '' };
+  const port = createServer((socket) => { serial.socket = socket.on('data', (text) => { serial.typed += text; }).unref(); }).listen(0, HOST).unref();
+  await once(port, 'listening');
+  const limits = ['takeover.start_deadline', 'takeover.step_deadline', 'takeover.kexec_max', 'fencing.power_effect_max', 'fencing.provider_effect_max', 'fencing.level_deadline'];
+  await cluster.hactl('policy', 'set', 'cautious', ...limits.map((key) => `${key}=8s`), 'backups.kept=2', 'detection.gray_after=5s', '--reason', 'short waits');
+  await cluster.startRack({ machines: 4, spares: 1, bmc: 'ipmi_sim', prepare() {
+    cluster.describe('rack.toml', 'node-1', `serial = "${HOST}:${port.address().port}"`);
+    cluster.edit('rack/inventory.toml', (all) => all.replace('driver = "ipmi"\n', '$&console = true\n'));
+    for (const [name, tenant] of [['web-1', 'shop'], ['web-2', 'bank'], ['web-3', 'shop']]) cluster.describe('inventory.toml', name, `tenant = "${tenant}"`);
+  } });
+  const tokens = { ann: await cluster.token('ann@shop', 'operator'), bob: await cluster.token('bob@bank', 'operator'), tom: await cluster.token('tom@shop', 'reader') };
+  const leader = await cluster.leader(), at = consoleOf(3 - leader);
+  const ask = (who, path, body) => cluster.request(apiOf(leader) + path, { method: body ? 'POST' : 'GET', body, headers: { authorization: `Bearer ${tokens[who]}` } });
+  const hactl = (who, ...args) => {
+    writeFileSync(`${cluster.dir}/${who}.token`, tokens[who]);
+    writeFileSync(`${cluster.dir}/${who}.toml`, `endpoints = ["${apiOf(leader)}"]\nca = "m1/ca.pem"\ntoken_file = "${who}.token"\n`);
+    return cluster.run('hactl', args, { HACTL_CONFIG: `${cluster.dir}/${who}.toml` });
+  };
+  const life = async (node) => JSON.parse(await cluster.rack('status')).machines[node].life;
+
+  const page = await cluster.browser.open(at), sent = [], urls = new Map();
+  await page.signIn(tokens.ann);
+  await page.call('Network.enable');
+  page.on('Network.responseReceived', ({ requestId, response, type }) => type === 'Fetch' && urls.set(requestId, response.url));
+  page.on('Network.loadingFinished', ({ requestId }) => urls.has(requestId) && sent.push(page.call('Network.getResponseBody', { requestId }).then(({ body }) => body)));
+  page.on('Network.eventSourceMessageReceived', ({ data }) => sent.push(data));
+
+  await step('an owner sees which servers are protected, but not by which spare', async () => {
+    await page.shows('2 servers');
+    assert.match(await hactl('ann', 'instance', 'list'), /^NAME.*\nweb-1 .*\nweb-3 .*\n$/);
+    await page.visit('instances/web-1');
+    await page.shows('It is protected');
+    assert.doesNotMatch((await Promise.all(sent)).join(), /node-4/);
+  });
+
+  await step('the console log is text', async () => {
+    await until('the BMC connects its serial port', () => serial.socket);
+    await until('the leader listens', async () => (await ask('ann', '/v1/instances/web-1/console')).headers['x-console']?.startsWith('connected'));
+    serial.socket.write('\x1b[1;32m[  OK  ]\x1b[0m Started <b>postgres</b>.\x07\r\nweb-1 login: ');
+    await page.shows('[  OK  ] Started <b>postgres</b>.\nweb-1 login:', '.term');
+    assert.match(await hactl('ann', 'instance', 'console', 'web-1', '--once'), /\x1b\[1;32m\[ {2}OK/);
+    assert.equal((await ask('tom', '/v1/instances/web-1/console')).status, 403);
+  });
+
+  await step('the terminal shows and types', async () => {
+    const terminal = await cluster.browser.open(at);
+    await terminal.signIn(tokens.ann);
+    assert.equal(await terminal.run(() => performance.getEntriesByType('resource').some(({ name }) => name.includes('xterm'))), false);
+    await terminal.load(`${at}/terminal/#web-1`);
+    await terminal.shows('login:', '#screen');
+    await terminal.type('root');
+    await terminal.press('Enter');
+    await until('the keys arrive', () => serial.typed === 'root\r');
+    serial.socket.write('root\r\nPassword: ');
+    await terminal.shows('Password:', '#screen');
+    await terminal.scene('terminal');
+    await terminal.close();
+  });
+
+  await step('a server that is shut down stays off and is not moved; a start protects it again', async () => {
+    await page.order('shutdown', 'not needed', 'web-1');
+    await page.shows('Shut down on node-1');
+    assert.equal(await life('node-1'), 'off');
+    await until('the cluster has judged the node', async () => (await cluster.api('/v1/nodes/node-1')).record.withheld?.maintenance);
+    assert.equal((await ask('ann', '/v1/instances/web-1/evacuate', { reason: 'x' })).status, 409);
+    await page.order('start', 'needed again');
+    await page.shows('is protected again from');
+    await page.shows('It is protected:');
+    assert.deepEqual([await life('node-1'), await cluster.api('/v1/failovers')], ['running', []]);
+  });
+
+  await step('restarts and backups are in the history', async () => {
+    const reboot = hactl('bob', 'instance', 'reboot', 'web-2', '--reason', 'payroll', '--yes', 'web-2', '--wait');
+    await page.order('restart', 'new kernel', 'web-1');
+    await page.ordered();
+    await page.shows('Start: new kernel');
+    await page.order('backup', 'before the upgrade');
+    await page.holds('the backup is done', () => /before the upgrade.*done/s.test(document.querySelector('main tbody tr').innerText));
+    await page.shows('Running on node-1');
+    await reboot;
+    assert.deepEqual((await ask('bob', '/v1/instances/web-2/power')).json.orders.map(({ what, done }) => [what, done]), [['start', true], ['shutdown', true]]);
+    await hactl('bob', 'instance', 'nmi', 'web-2', '--reason', 'payroll', '--yes', 'web-2');
+    assert.equal((await ask('bob', '/v1/instances/web-2/power')).json.orders[0].what, 'nmi');
+    await page.scene('owner-instance');
+    await audit(page, null);
+  });
+
+  await step('an owner learns why a server moved', async () => {
+    await page.visit('instances/web-3');
+    await cluster.rack('hang', 'node-3');
+    await page.shows('because node-3 sent no heartbeat');
+    await page.scene('owner-moved');
+    await page.click('.answer a');
+    await page.shows('web-3 moved from node-3 to node-4', 'h1');
+    await audit(page, null, 'failovers', 'events', 'instances');
+    await page.scene('owner-servers');
+  });
+
+  await step('nothing of another’s is shown, sent or ordered', async () => {
+    await page.visit('nodes/node-2');
+    await page.shows('Your servers', 'h1');
+    const all = (await Promise.all(sent)).join();
+    assert.match(all, /web-3.*new kernel/s);
+    assert.doesNotMatch(all + await page.text(), OTHERS);
+    const routes = [[''], ['/power'], ['/console'], ['/console', { text: 'x' }], ...['shutdown', 'start', 'nmi', 'backup', 'evacuate'].map((verb) => [`/${verb}`, { reason: 'x' }])];
+    for (const [route, body] of routes) {
+      const [others, nobodys] = await Promise.all(['web-2', 'web-9'].map((name) => ask('ann', `/v1/instances/${name}${route}`, body)));
+      assert.deepEqual([others.status, others.text.replace('web-2', 'web-9')], [404, nobodys.text], route);
+    }
+    const status = (path) => page.run((it) => fetch(it).then((response) => response.status), path);
+    for (const path of ['/v1/overview', '/v1/search/nodes', '/v1/search/racks', '/v1/refusals', '/v1/nodes/node-1/console']) assert.equal(await status(path), 403, path);
+    assert.equal((await ask('tom', '/v1/instances/web-1/shutdown', { reason: 'x' })).status, 403);
+  });
+
+  await step('the next owner does not get what the console said before', async () => {
+    cluster.edit('rack/inventory.toml', (all) => all.replace('tenant = "shop"', 'tenant = "bank"'));
+    await cluster.hactl('apply', '-f', 'rack/inventory.toml');
+    const { text } = await until('the console is the new owner’s', async () => {
+      const answer = await ask('bob', '/v1/instances/web-1/console');
+      return answer.status === 200 && answer;
+    });
+    assert.equal(text, '');
+    assert.match(await cluster.hactl('node', 'console', 'node-1', '--once'), /postgres/);
+  });
+});
