@@ -148,7 +148,7 @@ enum TokenVerb {
     Create {
         #[command(flatten)]
         dir: Dir,
-        /// Name shown in the event log.
+        /// Name shown in the event log. NAME@PROJECT limits the token to the instances of that project.
         #[arg(long)]
         name: String,
         /// Permissions.
