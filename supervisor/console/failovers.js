@@ -101,7 +101,7 @@ function story(line, plan, needsWord) {
   if (phase === 'cancelled') return [`The failover of ${instance ?? from} was called off`, `${since}. Nothing was done.`];
   if (phase === 'replaced') return [`${spare} did not take over ${instance}`, `${since}. A later failover went on with another spare.`];
   if (needsWord && stuck) {
-    const next = isOwner() ? '' : ` Make sure that ${from} is off (pull its power cords), then say so.`;
+    const next = isOwner() ? '' : ` Make sure that ${from} is off (pull its power cords), then confirm it here.`;
     return [`${instance ? `${instance} is down: ` : ''}${from} could not be fenced`, [`Since ${since}. `, because(needsWord), next]];
   }
   if (stuck) return [`The failover of ${instance ?? from} is stuck`, [`Since ${since}. `, sentence(`Reason: ${plan.stuck}.`), ' It goes on by itself once that is fixed.']];
@@ -128,7 +128,7 @@ export async function failoverPage(id) {
         !isOwner() && panel('What was checked before acting', `policy ${policy[0]}`, checks(gates.map(({ name, found }) => check('yes', 'ok', h('b', {}, `${cap(name)}: `), found))))),
       stack(
         panel(`Proof that ${from} can do no harm`, null, proofs(plan)),
-        runners_up.length > 0 && panel('Other spares', `${spare} was taken`, checks(runners_up.map(([name, text]) => check('spare', 'rest', h('b', {}, `${name}: `), text)))),
+        runners_up.length > 0 && panel('Other spares', `${spare} was chosen`, checks(runners_up.map(([name, text]) => check('spare', 'rest', h('b', {}, `${name}: `), text)))),
         told.length > 0 && panel(`What the BMC of ${from} told`, null, h('ul', { class: 'pad small' }, told.map((text) => h('li', {}, text)))))),
   ];
 }
@@ -138,8 +138,8 @@ function remedies(reason, node, instance, policy, group) {
   const repair = [`Or repair ${node}`, `If it comes back, ${instance} simply goes on.`];
   if (reason?.code === 'hold') {
     return [['Look for the common cause', group?.count > 1 ? commonCause(group.common) : 'Check what the failed nodes share.'],
-      ['Then it goes on by itself', `Once no more than ${reason.values.max} nodes are down, the rest are fenced and moved.`], move,
-      ['Or raise the limit', 'The policy’s page shows first what that would begin.', button(`policies/${policy}`, 'Policy')]];
+      ['Failover resumes by itself', `Once no more than ${reason.values.max} nodes are down, the rest are fenced and moved.`], move,
+      ['Or raise the limit', 'The policy’s page shows which failovers that would start.', button(`policies/${policy}`, 'Policy')]];
   }
   if (reason?.code === 'no_fitting_spare') return [['Add a spare that fits', 'The move then begins by itself.'], repair];
   if (reason?.code === 'approval') return [['Approve the move', NEXT_STEPS.approval, orderButton('approve', instance, { class: 'main' })], repair];

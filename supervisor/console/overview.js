@@ -30,7 +30,7 @@ const PROBLEMS = {
   failover_stuck: ({ reason, about: [{ instance, node, failover }] }) => [
     `${instance ? `${instance} is down: ` : ''}${reason.code === 'power_proof_missing' ? `${node} could not be fenced` : `failover f${failover} is stuck`}`,
     because(reason),
-    reason.code === 'power_proof_missing' ? `Make sure that ${node} is off (pull its power cords), then say so.` : 'Fix that, and the failover goes on by itself.',
+    reason.code === 'power_proof_missing' ? `Make sure that ${node} is off (pull its power cords), then confirm it here.` : 'Fix that, and the failover goes on by itself.',
     `failovers/f${failover}`],
   failover_running: ({ reason, about: [{ instance, node, failover }] }) => [
     instance ? `${instance} is moving off ${node}` : `${node} is being fenced`, reason && sentence(cap(why(reason))), null, `failovers/f${failover}`],
@@ -63,7 +63,7 @@ function problem(it) {
 }
 
 const FIRST_STEPS = [
-  ['Add two members', 'With three, one may fail. On the first, run `ha-supervisord invite`.'],
+  ['Add two members', 'Three members survive the loss of one. On the first member, run `ha-supervisord invite`.'],
   ['Describe nodes, spares and instances', 'Run `hactl node add`, `hactl apply -f inventory.toml` or `hactl openstack import`.'],
   ['Rehearse one move', 'Move an instance to a spare, and give its node back.'],
   ['Switch automatic failover on', 'Until then the cluster only watches.'],
@@ -103,18 +103,18 @@ function facts(overview) {
   const heard = voters.filter((it) => it.id === answered_by || (it.report_age_ms ?? Infinity) <= REPORT_AGE_MAX_MS).length;
   const mayFail = heard - Math.floor(voters.length / 2) - 1, held = isHeld(overview), all = sum(instances);
   return h('dl', { class: 'panel facts' },
-    fact('Automatic failover', armed.armed && !held, armed.armed ? (held ? 'Stopped itself' : 'On') : 'Off',
+    fact('Automatic failover', armed.armed && !held, armed.armed ? (held ? 'On hold' : 'On') : 'Off',
       armed.order.at ? `by ${armed.order.by}, ${moment(armed.order.at)}` : 'never switched on',
       orderButton(armed.armed ? 'disarm' : 'arm', null, { class: 'plain' })),
     fact('Cluster members', leader && heard === voters.length && mayFail > 0, `${heard} of ${voters.length} answer`,
-      leader ? `member ${leader.id} leads` : 'no leader', leader && mayFail >= 0 && `${mayFail || 'none'} may fail`),
-    fact('Spares left', nodes.spare > 0, number(nodes.spare ?? 0), nodes.moving && `${nodes.moving} more taking over`),
+      leader ? `member ${leader.id} leads` : 'no leader', leader && mayFail >= 0 && (mayFail ? `survives losing ${mayFail}` : 'cannot lose another')),
+    fact('Spares left', nodes.spare > 0, number(nodes.spare ?? 0), nodes.moving && `${nodes.moving} reserved for a failover`),
     fact('Instances covered', all > 0 && covered === all - (instances.off ?? 0), `${number(covered)} of ${number(all)}`,
       instances.off && `${number(instances.off)} shut down`, losses_total > 0 && `failure domains covered: ${losses_covered} of ${losses_total}`));
 }
 
 function afterLoss({ held, without_spare }) {
-  const text = held?.brake ? `nothing moves: ${held.brake.failed} down at once, limit ${held.brake.max}`
+  const text = held?.brake ? `no failover: ${held.brake.failed} would be down in all, limit ${held.brake.max}`
     : held ? 'nothing moves: it would look like a fault of the members’ own network'
       : without_spare > 0 && `${many(without_spare, 'has', 'have')} no spare`;
   return h('span', { class: 'tag small' }, text ? icon('warn', 'warn') : icon('yes', 'ok'), h('span', {}, text || 'all of them move'));
@@ -126,7 +126,7 @@ export async function overviewPage() {
   const [shape, tone, , title, text] = verdict(overview);
   const isNew = !sum(instances) && !has(overview, 'not_acting');
   const list = isNew ? FIRST_STEPS.map(([step, how], at) => todo(h('b', { class: 'muted' }, at + 1), step, sentence(how))) : problems.map(problem);
-  const order = isNew ? 'in this order' : `${problems.length < problems_total ? `${problems.length} of ` : ''}${problems_total}, the worst first`;
+  const order = isNew ? 'in this order' : `${problems.length < problems_total ? `${problems.length} of ` : ''}${problems_total}, most urgent first`;
   return [
     answer(shape, tone, h('h1', { tabindex: -1 }, title), text),
     h('div', { hidden: !list.length }, panel('What to do', order, h('ol', { class: 'todo' }, list))),

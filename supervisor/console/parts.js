@@ -52,12 +52,12 @@ export const pager = (next, view) => (next || view.pages.length > 0) && h('div',
 function result(failover) {
   const { phase, stuck, instance } = failover;
   if (stuck) return state('down', 'bad', isOwner() ? 'stuck' : 'needs you');
-  if (phase === 'done') return state('yes', 'ok', instance ? `down ${downtime(failover)}` : 'fenced');
+  if (phase === 'done') return state('yes', 'ok', instance ? `back after ${downtime(failover)}` : 'fenced');
   return ['cancelled', 'replaced'].includes(phase) ? state('dot', 'rest', phase) : state('moving', 'busy', phase);
 }
 
 export function failoverTable(rows) {
-  if (!rows.length) return empty('No failover yet', 'When a node fails, what was seen, decided and done stands here.');
+  if (!rows.length) return empty('No failover yet', 'Each failover appears here with its evidence and steps.');
   return table([
     ['Began', (row) => moment(row.at), 'nowrap muted wide'],
     ['Instance', (row) => link(`failovers/f${row.id}`, row.instance ?? `f${row.id}`), 'name'],
