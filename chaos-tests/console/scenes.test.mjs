@@ -112,7 +112,7 @@ test('an operator’s console', async (t) => {
   await step('a failover appears by itself, as a waterfall', async () => {
     await page.visit('');
     await cluster.rack('hang', 'node-1');
-    await page.shows('down ', '.cols .state.ok');
+    await page.shows('back after ', '.cols .state.ok');
     await page.click('.cols a[href^="#/failovers/f"]');
     await page.shows('web-1 moved from node-1 to', 'h1');
     await page.shows('seen off twice', '.wf');
