@@ -154,7 +154,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.certificate }}.pem of {{ $labels.instance }} expires within 30 days."
-          action: "Renew it and restart the member: docs/install.md, Certificates."
+          action: "Copy ca.key into that member's directory and run `ha-supervisord renew`."
+      - alert: HaUserExpiring
+        expr: max by (user) (ha_user_expiry_timestamp_seconds) - time() > 0 < 7 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The access of user {{ $labels.user }} expires within 7 days."
+          action: "Run `hactl user set {{ $labels.user }} --until TIME`, or remove the user."
       - alert: HaWebhookFailing
         expr: max by (instance) (increase(ha_webhook_notices_total{result="lost"}[1h])) > 0
         labels: {severity: warning}

@@ -263,7 +263,21 @@ tests:
           - exp_labels: {severity: warning, instance: "m1", certificate: "ca"}
             exp_annotations:
               summary: "ca.pem of m1 expires within 30 days."
-              action: "Renew it and restart the member: docs/install.md, Certificates."
+              action: "Copy ca.key into that member's directory and run `ha-supervisord renew`."
+  # 7 days and 2 minutes are left for one user; the other has expired.
+  - interval: 1m
+    input_series:
+      - {series: 'ha_user_expiry_timestamp_seconds{instance="m1",user="ci"}', values: '604920+0x5'}
+      - {series: 'ha_user_expiry_timestamp_seconds{instance="m1",user="old"}', values: '1+0x5'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: HaUserExpiring, exp_alerts: []}
+      - eval_time: 3m
+        alertname: HaUserExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, user: "ci"}
+            exp_annotations:
+              summary: "The access of user ci expires within 7 days."
+              action: "Run `hactl user set ci --until TIME`, or remove the user."
   # The first lost notice counts.
   - interval: 1m
     input_series:

@@ -99,16 +99,19 @@ export class Cluster {
 
   async leader() { return (await this.api('/v1/status')).answered_by; }
 
-  /** A token that all members know. */
-  async token(name, role) {
-    const said = await this.run('ha-supervisord', ['token', 'create', '--dir', 'm1', '--name', name, '--role', role]);
-    this.editTokens((same) => same);
-    return said.split('\n')[0];
+  /** Adds a user; returns its token. */
+  async token(name, role, project) {
+    await until('users can be added', async () => (await this.api('/v1/status')).level > 1);
+    return (await this.user('add', name, '--role', role, '--token', ...(project ? ['--project', project] : []))).token;
   }
 
-  editTokens(change) {
-    const tokens = change(this.read('m1/tokens.toml'));
-    for (const id of this.ids) writeFileSync(`${this.dir}/m${id}/tokens.toml`, tokens, { mode: 0o600 });
+  /** Runs `hactl user`, and waits until every running member has the change. */
+  async user(...args) {
+    const answer = JSON.parse(await this.hactl('user', ...args, '-o', 'json'));
+    for (const id of this.ids.filter((it) => this.processes.has(`m${it}`))) {
+      await until(`member ${id} has the change`, async () => (await this.request(`${apiOf(id)}/healthz`, { admin: true })).json.applied >= answer.index);
+    }
+    return answer;
   }
 
   async apply(documents, ...more) {

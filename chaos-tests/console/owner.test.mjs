@@ -25,7 +25,7 @@ test('an owner’s console', async (t) => {
     cluster.edit('rack/inventory.toml', (all) => all.replace('driver = "ipmi"\n', '$&console = true\n'));
     for (const [name, tenant] of [['web-1', 'shop'], ['web-2', 'bank'], ['web-3', 'shop']]) cluster.describe('inventory.toml', name, `tenant = "${tenant}"`);
   } });
-  const tokens = { ann: await cluster.token('ann@shop', 'operator'), bob: await cluster.token('bob@bank', 'operator'), tom: await cluster.token('tom@shop', 'reader') };
+  const tokens = { ann: await cluster.token('ann', 'operator', 'shop'), bob: await cluster.token('bob', 'operator', 'bank'), tom: await cluster.token('tom', 'reader', 'shop') };
   const leader = await cluster.leader(), at = consoleOf(3 - leader);
   const ask = (who, path, body) => cluster.request(apiOf(leader) + path, { method: body ? 'POST' : 'GET', body, headers: { authorization: `Bearer ${tokens[who]}` } });
   const hactl = (who, ...args) => {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { existsSync, readFileSync, readdirSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import * as http from 'node:http';
 import * as https from 'node:https';
 import { json } from 'node:stream/consumers';
@@ -82,7 +82,7 @@ test('sessions', async (t) => {
   await step('a follower asks the leader in the session’s name, and a session cannot prolong itself', async () => {
     const headers = { cookie: await cookieOf(token) };
     const { status, json: { events } } = await cluster.request(`${at}/v1/disarm`, { method: 'POST', headers, body: { reason: 'forwarded' } });
-    assert.deepEqual([status, events[0].text], [200, 'token/eve disarmed the cluster: forwarded']);
+    assert.deepEqual([status, events[0].text], [200, 'user/eve disarmed the cluster: forwarded']);
     assert.equal((await cluster.request(`${apiOf(follower)}/v1/status`, { admin: true })).status, 307, 'programs are still redirected');
     assert.equal((await cluster.request(`${at}/v1/console-link`, { method: 'POST', headers })).status, 403);
     const forged = headers.cookie.replace(/.$/, (last) => (last === '0' ? '1' : '0'));
@@ -121,10 +121,10 @@ test('sessions', async (t) => {
     const page = await browser.open(at), headers = { cookie: await cookieOf(token) };
     await page.signIn(token);
     await page.shows('Switch off…');
-    cluster.editTokens((tokens) => tokens.replace('"operator"', '"reader"'));
+    await cluster.user('set', 'eve', '--role', 'reader');
     assert.equal((await cluster.request(`${at}/v1/disarm`, { method: 'POST', headers, body: { reason: 'x' } })).status, 403);
     await page.holds('the orders are gone', () => document.querySelector('.facts') && !document.querySelector('[data-order]'));
-    cluster.editTokens(() => '');
+    await cluster.user('remove', 'eve');
     assert.equal((await cluster.request(`${at}/v1/overview`, { headers })).status, 401);
     await page.shows('Sign in', 'h1');
     assert.doesNotMatch(await page.text(), /frankfurt/);
@@ -167,5 +167,18 @@ test('sessions', async (t) => {
     const [response] = await once(https.get(at, { ca: cluster.read('m1/ca.pem'), agent: false }), 'response');
     assert.equal(response.socket.getPeerCertificate().subject.CN, `member-${3 - follower}`);
     response.resume();
+  });
+
+  await step('removing a member ends all sessions, because it could forge them', async () => {
+    await cluster.stop(`m${follower}`);
+    for (const ending of ['pem', 'key']) rmSync(`${cluster.dir}/m${follower}/console.${ending}`);
+    await cluster.startMember(follower);
+    const leader = await cluster.leader(), body = { token: await cluster.token('zoe', 'reader') };
+    const session = async () => (await cluster.request(`${consoleOf(leader)}/v1/session`, { method: 'POST', body })).headers['set-cookie'][0].split(';')[0];
+    const status = async (cookie) => (await cluster.request(`${consoleOf(leader)}/v1/me`, { headers: { cookie } })).status;
+    const old = await session();
+    assert.equal(await status(old), 200);
+    await cluster.hactl('member', 'remove', 3 - leader, '--force');
+    assert.deepEqual([await status(old), await status(await session())], [401, 200]);
   });
 });

@@ -128,7 +128,7 @@ def monitoring_is_set_up():
     play(section("monitoring.md", "Webhook"), "http://127.0.0.1:8065/hooks/key")
     assert notices.count(("HaTest", "event")) == 3
     page = section("monitoring.md", "Prometheus")
-    (RUN / "ha-token").write_text(play(page)[0].split()[0])
+    (RUN / "ha-token").write_text(re.search(r"hat_\w+", play(page)[0])[0])
     config = page.split("```yaml\n")[1].split("```")[0].replace("/etc/prometheus", str(RUN))
     (RUN / "prometheus.yml").write_text(config + "global: {scrape_interval: 5s, evaluation_interval: 5s}\n")
     sh(f"cd {first.root}; cp var/lib/ha/ca.pem {RUN}/ha-ca.pem; cp usr/share/ha-supervisor/alerts.yml {RUN}/ha-alerts.yml")
@@ -190,7 +190,7 @@ def the_storage_daemon_runs_with_its_example():
 def an_upgrade_with_renewed_certificates_moves_nothing():
     facts = lambda name: set(re.findall(rf"^{name}.*", scrape(), re.M))
     placed, dates = facts("ha_(?:instance_info|failover_start|armed)"), facts("ha_certificate_expiry")
-    play(section("install.md", "Certificates"))
+    play(section("users.md", "Renewing certificates"))
     members = [(name, "ha-supervisor", "ha-supervisord") for name in MEMBERS]
     for name, package, unit in members + [("db-1", "ha-agent", "ha-agent"), ("sup-2", "ha-storage", "ha-storage")]:
         show = f"systemctl is-active {unit}; systemctl is-enabled {unit}; systemctl show -p InvocationID {unit}"

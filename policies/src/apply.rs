@@ -7,6 +7,7 @@ use crate::plan::*;
 use crate::policy::STRIKES_KEPT_MAX;
 use crate::state::*;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use vocabulary::words::*;
 use vocabulary::{Action, Capabilities};
 
@@ -170,6 +171,7 @@ impl ClusterState {
             Command::Adopt { instance, node, epoch, reason } => {
                 self.adopt(story, (instance, node, *epoch), &Order::new(by, reason, story.at))?;
             }
+            Command::Access(change) => Arc::make_mut(&mut self.access).change(story, by, change)?,
             Command::Retire { member } => drop(self.retired.insert(*member)),
             Command::Cordon { .. }
             | Command::Maintain { .. }

@@ -1,5 +1,6 @@
 //! Entries of the replicated log: the only thing that changes state. Applied in `apply.rs`.
 
+use crate::access::AccessChange;
 use crate::applies::Applies;
 use crate::plan::{Decision, Evidence, Phase, Verdict};
 use crate::policy::{Acting, Backups, BadPolicy, Brakes, Detection, Fencing, Policy, Spares, Takeover};
@@ -193,6 +194,8 @@ pub enum Command {
     },
     /// Once this member has left the cluster, its certificate counts for nothing.
     Retire { member: MemberId },
+    /// Change who may use the API.
+    Access(AccessChange),
     /// A new leader begins; its log index is the leadership epoch (R10).
     TookOver {
         member: MemberId,
@@ -441,6 +444,7 @@ impl Command {
             | Command::Withdraw { .. }
             | Command::Distrust { .. }
             | Command::Adopt { .. }
+            | Command::Access(_)
             | Command::Retire { .. }
             | Command::Backup { .. }
             | Command::TookOver { .. }

@@ -30,6 +30,7 @@ impl Command {
             | Command::Withdraw { .. }
             | Command::Distrust { .. }
             | Command::Adopt { .. }
+            | Command::Access(_)
             | Command::Retire { .. } => Level::PROOFS,
             Command::Note { .. }
             | Command::DeletePolicy { .. }

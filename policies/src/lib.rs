@@ -13,6 +13,7 @@
 
 #![deny(clippy::wildcard_enum_match_arm)]
 
+pub mod access;
 mod applies;
 mod apply;
 mod backup;

@@ -204,6 +204,7 @@ impl ClusterState {
             | Command::Withdraw { .. }
             | Command::Distrust { .. }
             | Command::Adopt { .. }
+            | Command::Access(_)
             | Command::Retire { .. }
             | Command::TookOver { .. }
             | Command::Lead { .. } => {}

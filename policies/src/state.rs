@@ -1,5 +1,6 @@
 //! The replicated state: what we know, what we decided. Changed only by `apply.rs`.
 
+use crate::access::Access;
 use crate::command::{Documents, DrillResult, Rejected};
 use crate::plan::{Evidence, FenceProof, Intent, Phase, Plan, Start, Verdict};
 use crate::policy::Policy;
@@ -49,6 +50,8 @@ pub struct ClusterState {
     /// Members that an operator has asked to remove. Raft's membership says whether they are gone.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub retired: BTreeSet<MemberId>,
+    #[serde(default, skip_serializing_if = "Access::is_empty")]
+    pub access: Arc<Access>,
 }
 
 /// Whether the state can be trusted to say what runs where (`verify.rs`).
@@ -452,6 +455,7 @@ impl Default for ClusterState {
             staged: vec![],
             verification: Verification::default(),
             retired: BTreeSet::new(),
+            access: Arc::default(),
         }
     }
 }

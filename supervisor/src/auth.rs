@@ -4,16 +4,19 @@
 //! it never does: let a request without a certificate or token through, keep a token, or say why one was refused.
 //!
 //! Tokens are 256 random bits, so a plain hash protects them at rest; BLAKE3 in key-derivation mode keeps the hash from
-//! meaning anything elsewhere. Hashes are compared in constant time.
+//! meaning anything elsewhere. The time of a comparison tells at most something about a hash.
 
 use crate::document::{self, DocumentError};
 use crate::files::{self, Access, FileError};
 use crate::seal::hex;
 use crate::tls;
-use policies::{TenantId, Wall};
+pub use policies::access::Role;
+use policies::access::{Credential, User};
+use policies::{MemberId, TenantId, UserId, Wall};
 use rand::TryRngCore;
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
@@ -27,27 +30,9 @@ const TOKEN_CHARS_MAX: usize = TOKEN_PREFIX.len() + 2 * TOKEN_BYTES;
 /// Tokens in one file: each request with a token compares with all of them. 1,000 comparisons are some 10 µs.
 const TOKENS_MAX: usize = 1000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Role {
-    /// Read everything but secrets.
-    Reader,
-    /// Read, and change everything.
-    Operator,
-}
-
-impl std::fmt::Display for Role {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Role::Reader => "reader",
-            Role::Operator => "operator",
-        })
-    }
-}
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// For the log: `admin`, `operator-eve`, `member-2`, `token/prometheus`, `tenant/PROJECT/USER`.
+    /// For the log: `admin`, `operator-eve`, `member-2`, `user/anna`, `token/ci`, `tenant/PROJECT/USER`.
     pub name: String,
     pub role: Role,
     pub reach: Reach,
@@ -77,19 +62,51 @@ pub enum AuthError {
     Random(#[source] rand::rand_core::OsError),
 }
 
-/// Who shows this certificate, which the CA check has accepted; `None` if its name has no role.
-pub fn caller_of_certificate(cert: &CertificateDer<'_>) -> Option<Caller> {
-    caller_named(&tls::common_name(cert)?)
+impl Caller {
+    pub(crate) fn of_user(name: &UserId, user: &User) -> Caller {
+        let (name, reach) = match user.project.clone() {
+            None => (format!("user/{name}"), Reach::Cluster),
+            Some(tenant) => (
+                format!("tenant/{tenant}/user/{name}"),
+                Reach::Tenant { tenant, until: Instant::now() + crate::tenants::BELIEVED_MAX },
+            ),
+        };
+        Caller { name, role: user.role, reach }
+    }
 }
 
+/// Who has a certificate from the CA with this name; `None` if the name has no role.
 pub(crate) fn caller_named(name: &str) -> Option<Caller> {
-    let member = name.strip_prefix("member-").is_some_and(|id| id.parse::<u64>().is_ok());
-    let operator = name.strip_prefix("operator-").is_some_and(|who| !who.is_empty());
-    (name == "admin" || member || operator).then(|| Caller {
-        name: name.to_owned(),
-        role: Role::Operator,
-        reach: Reach::Cluster,
-    })
+    let role = match name.strip_prefix("operator-") {
+        Some(who) => (!who.is_empty()).then_some(Role::Operator),
+        None => (name == "admin" || member_named(name).is_some()).then_some(Role::Admin),
+    };
+    Some(Caller { name: name.to_owned(), role: role?, reach: Reach::Cluster })
+}
+
+pub(crate) fn member_named(name: &str) -> Option<MemberId> {
+    name.strip_prefix("member-")?.parse().ok().map(MemberId)
+}
+
+/// The name in a certificate, if it has a role. Only the CA can give such a name: `tls` accepts it from nobody else.
+pub(crate) fn name_with_role(cert: &CertificateDer<'_>) -> Option<String> {
+    tls::common_name(cert).filter(|name| caller_named(name).is_some())
+}
+
+/// SHA-256 of a certificate, as `openssl x509 -fingerprint -sha256` shows it.
+pub(crate) fn fingerprint(cert: &CertificateDer<'_>) -> String {
+    hex(&Sha256::digest(cert))
+}
+
+pub(crate) fn draw_token() -> Result<Zeroizing<String>, AuthError> {
+    let mut bytes = Zeroizing::new([0; TOKEN_BYTES]);
+    rand::rngs::OsRng.try_fill_bytes(bytes.as_mut()).map_err(AuthError::Random)?;
+    Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}", *Zeroizing::new(hex(bytes.as_ref())))))
+}
+
+/// A token as the cluster knows it.
+pub(crate) fn credential_of(token: &str) -> Credential {
+    Credential::Token(hash(token).to_hex().to_string())
 }
 
 /// One line of a tokens file.
@@ -98,9 +115,6 @@ pub(crate) fn caller_named(name: &str) -> Option<Caller> {
 struct Token {
     name: String,
     role: Role,
-    /// Limits it to the instances of this tenant.
-    #[serde(default)]
-    project: Option<TenantId>,
     blake3: String,
     created: String,
 }
@@ -149,11 +163,11 @@ impl Tokens {
         // `blake3::Hash` compares in constant time; all are compared, so the time does not tell which one matched.
         let matching =
             tokens.iter().filter(|(_, hash)| *hash == shown).fold(None, |_, (caller, _)| Some(caller));
-        let mut caller = matching.cloned();
-        if let Some(Caller { reach: Reach::Tenant { until, .. }, .. }) = &mut caller {
-            *until = Instant::now() + crate::tenants::BELIEVED_MAX;
-        }
-        Ok(caller)
+        Ok(matching.cloned())
+    }
+
+    pub(crate) fn callers(&self) -> Result<Vec<Caller>, AuthError> {
+        Ok(self.refresh()?.into_iter().map(|(caller, _)| caller).collect())
     }
 
     fn refresh(&self) -> Result<Vec<(Caller, blake3::Hash)>, AuthError> {
@@ -183,20 +197,13 @@ pub(crate) fn parse(path: &Path, text: &str) -> Result<Vec<(Caller, blake3::Hash
     let one = |token: Token| {
         let hash = blake3::Hash::from_hex(&token.blake3)
             .map_err(|_| wrong(format!("token {:?}: blake3 must be 64 hexadecimal digits", token.name)))?;
-        let (name, reach) = match token.project {
-            None => (format!("token/{}", token.name), Reach::Cluster),
-            Some(tenant) => (
-                format!("tenant/{tenant}/token/{}", token.name),
-                Reach::Tenant { tenant, until: Instant::now() },
-            ),
-        };
-        Ok((Caller { name, role: token.role, reach }, hash))
+        Ok((Caller { name: format!("token/{}", token.name), role: token.role, reach: Reach::Cluster }, hash))
     };
     read.token.into_iter().map(one).collect()
 }
 
 /// Adds a token to a member's file and returns it; it is shown once and can never be shown again. Also returns the
-/// entry, to be copied to the other members' files. The name `NAME@PROJECT` limits it to that tenant's instances.
+/// entry, to be copied to the other members' files.
 ///
 /// # Errors
 /// [`AuthError`]; then the file is as it was.
@@ -208,13 +215,10 @@ pub fn create_token(
 ) -> Result<(Zeroizing<String>, String), AuthError> {
     let file = path.display().to_string();
     let wrong = |why: String| AuthError::Value { file: file.clone(), why };
-    let (name, project) = name.split_once('@').map_or((name, None), |(name, project)| (name, Some(project)));
-    let project =
-        project.map(str::parse::<TenantId>).transpose().map_err(|error| wrong(error.to_string()))?;
-    name.parse::<policies::NodeId>().map_err(|error| wrong(error.to_string()))?;
+    name.parse::<UserId>().map_err(|error| wrong(error.to_string()))?;
     let text = if path.exists() { files::read_text(path).map_err(AuthError::File)? } else { String::new() };
     let read: TokenFile = document::read(&file, &text).map_err(AuthError::Document)?;
-    if read.token.iter().any(|token| token.name == name && token.project == project) {
+    if read.token.iter().any(|token| token.name == name) {
         return Err(wrong(format!(
             "token {name:?} already exists; choose another name, or delete its entry to revoke it"
         )));
@@ -222,13 +226,10 @@ pub fn create_token(
     if read.token.len() >= TOKENS_MAX {
         return Err(wrong(format!("at most {TOKENS_MAX} tokens are allowed")));
     }
-    let mut bytes = Zeroizing::new([0; TOKEN_BYTES]);
-    rand::rngs::OsRng.try_fill_bytes(bytes.as_mut()).map_err(AuthError::Random)?;
-    let token = Zeroizing::new(format!("{TOKEN_PREFIX}{}", *Zeroizing::new(hex(bytes.as_ref()))));
+    let token = draw_token()?;
     let created = crate::time::utc(now);
-    let project = project.map(|project| format!("project = \"{project}\"\n")).unwrap_or_default();
     let entry = format!(
-        "[[token]]\nname = \"{name}\"\nrole = \"{role}\"\n{project}blake3 = \"{}\"\ncreated = \"{created}\"\n",
+        "[[token]]\nname = \"{name}\"\nrole = \"{role}\"\nblake3 = \"{}\"\ncreated = \"{created}\"\n",
         hash(&token).to_hex()
     );
     let gap = if text.is_empty() { "" } else { "\n" };
@@ -247,8 +248,10 @@ mod tests {
 
     #[test]
     fn only_names_with_a_role_are_callers() {
-        for name in ["admin", "operator-eve", "member-2"] {
-            assert_eq!(caller_named(name).map(|caller| caller.role), Some(Role::Operator), "{name}");
+        for (name, role) in
+            [("admin", Role::Admin), ("operator-eve", Role::Operator), ("member-2", Role::Admin)]
+        {
+            assert_eq!(caller_named(name).map(|caller| caller.role), Some(role), "{name}");
         }
         for name in ["", "operator-", "member-", "member-x", "Admin", "admin2", "root", "localhost"] {
             assert_eq!(caller_named(name), None, "{name}");
@@ -273,20 +276,6 @@ mod tests {
         std::fs::write(&path, &entry).unwrap();
         assert_eq!(is(&reader), None);
         assert!(is(&operator).is_some());
-    }
-
-    #[test]
-    fn a_token_with_a_project_is_that_tenant_s() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("tokens.toml");
-        let (token, entry) = create_token(&path, "ann@shop", Role::Operator, Wall(0)).unwrap();
-        assert!(entry.contains("project = \"shop\""), "{entry}");
-        let caller = Tokens::open(path.clone()).unwrap().caller(&token).unwrap().unwrap();
-        assert_eq!(caller.name, "tenant/shop/token/ann");
-        assert!(matches!(caller.reach, Reach::Tenant { tenant, .. } if tenant.as_str() == "shop"));
-        for bad in ["ann@", "@shop", "ann@shop@bank", "ann@shop"] {
-            assert!(create_token(&path, bad, Role::Reader, Wall(0)).is_err(), "{bad}");
-        }
     }
 
     #[test]

@@ -499,7 +499,7 @@ fn distrust(reason: &(dyn std::error::Error + 'static)) -> Option<&'static str> 
         }
         // A foreign CA with the same name fails the signature check, which is `decrypt_error` (RFC 8446 §6.2).
         rustls::Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => {
-            Some("your client certificate belongs to another cluster (the CA differs)")
+            Some("your client certificate belongs to another cluster, or its user was removed")
         }
         rustls::Error::AlertReceived(Alert::CertificateExpired) => {
             Some("your client certificate has expired, or the member's clock is wrong")

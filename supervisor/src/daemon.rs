@@ -8,10 +8,10 @@ use crate::auth::{AuthError, Tokens};
 use crate::clouds::Clouds;
 use crate::config::{Config, Home};
 use crate::executor::Executor;
-use crate::expiry::Validity;
 use crate::ingest::{Counters, Ears, Ingest, IngestError};
 use crate::metrics::{Metrics, MetricsError};
 use crate::outside::Devices;
+use crate::renewal::{self, Certificates};
 use crate::runtime::{Runtime, Stopped};
 use crate::seal::{Seal, SealError};
 use crate::tenants::Tenants;
@@ -74,8 +74,8 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let seal = Seal::load(&home.seal_key(), &config.cluster.id).map_err(DaemonError::Seal)?;
     let tokens = Arc::new(Tokens::open(home.tokens()).map_err(DaemonError::Tokens)?);
     let metrics = Metrics::new(&config.cluster.name, config.me()).map_err(DaemonError::Metrics)?;
-    let certificates = Validity::of_member(home).map_err(DaemonError::Tls)?;
-    metrics.health.certificates(&certificates);
+    let certificates = Certificates::new(home, config.me(), credentials.clone()).map_err(DaemonError::Tls)?;
+    metrics.health.certificates(&certificates.of(config.me()));
 
     let hears = config.member.heartbeat_socket().map_err(address)?;
     let heard = Arc::new(Counters::default());
@@ -110,14 +110,16 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         seal: seal.clone(),
         metrics: metrics.clone(),
         tokens,
+        certificates: Arc::new(certificates),
         tenants: Arc::new(Tenants::new(Clouds::new(seal.clone()))),
         config: Arc::new(config.clone()),
         kept: Arc::default(),
     };
-    let tls = credentials.api_server().map_err(DaemonError::Tls)?;
+    let tls = credentials.api_server(store.clone()).map_err(DaemonError::Tls)?;
     let mut notices = JoinSet::new();
     notices.spawn(crate::concerns::tend(store.clone()).map(Ok));
-    notices.spawn(notices::run(home.clone(), state.clone(), certificates.into()));
+    notices.spawn(notices::run(home.clone(), state.clone()));
+    notices.spawn(renewal::tend(state.clone()).map(Ok));
     let lock = api::WriteLock::default();
     let joins = api::reply_to_joins(state.clone(), lock.clone(), joins);
     // It ends with the ingest, whose end the runtime reports.
@@ -126,7 +128,8 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         boots.map(|boots| api::serve(boots, None, config.api, api::boot_router(state.clone()), stop.clone()));
     let router = api::router_with(state.clone(), lock);
     let console = browsers.map(|browsers| {
-        let (tls, router) = api::web_console(home, state, router.clone()).map_err(DaemonError::Console)?;
+        let (tls, router) =
+            api::web_console(home, &credentials, state, router.clone()).map_err(DaemonError::Console)?;
         Ok::<_, DaemonError>(api::serve(browsers, Some(tls), config.api, router, stop.clone()))
     });
     let console = console.transpose()?;

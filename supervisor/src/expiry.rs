@@ -4,15 +4,20 @@ use crate::config::Home;
 use crate::time::utc;
 use crate::tls::{self, TlsError};
 use policies::{Millis, Wall};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
-/// Time enough to schedule a restart of every member. `HaCertificateExpiring` in docs/alerts.yml uses the same.
+/// Time enough to fetch the CA's key from a safe. `HaCertificateExpiring` in docs/alerts.yml uses the same.
 const WARN_BEFORE: Millis = Millis(30 * 86_400_000);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The dates of a certificate, in milliseconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Validity {
     /// `ca`, `member` or `admin`: the file's name without `.pem`.
-    pub name: &'static str,
+    pub name: String,
+    #[schema(value_type = u64)]
     pub from: Wall,
+    #[schema(value_type = u64)]
     pub until: Wall,
 }
 
@@ -22,14 +27,14 @@ impl Validity {
         Ok([Validity::read(home, "ca")?, Validity::read(home, "member")?])
     }
 
-    pub fn read(home: &Home, name: &'static str) -> Result<Validity, TlsError> {
+    pub fn read(home: &Home, name: &str) -> Result<Validity, TlsError> {
         let path = home.dir().join(format!("{name}.pem"));
         let der = tls::read_cert(&path)?;
         let (_, cert) = x509_parser::parse_x509_certificate(&der)
             .map_err(|error| TlsError::X509 { path, source: error.into() })?;
         let [from, until] = [cert.validity().not_before, cert.validity().not_after]
             .map(|time| Wall(time.timestamp().max(0).unsigned_abs().saturating_mul(1000)));
-        Ok(Validity { name, from, until })
+        Ok(Validity { name: name.to_owned(), from, until })
     }
 
     pub fn has_expired(&self, now: Wall) -> bool {
@@ -38,8 +43,8 @@ impl Validity {
 
     /// What an operator should know at this time, with the next step.
     pub fn warning(&self, now: Wall) -> Option<String> {
-        let (name, until) = (self.name, utc(self.until));
-        let renew = "renew it (docs/install.md, \"Certificates\")";
+        let (name, until) = (&self.name, utc(self.until));
+        let renew = "copy ca.key into this member's directory and run `ha-supervisord renew`";
         if now < self.from {
             Some(format!("{name}.pem is not valid before {}; check this machine's clock", utc(self.from)))
         } else if self.has_expired(now) {

@@ -52,6 +52,14 @@ pub struct Context {
     pub token_file: Option<PathBuf>,
 }
 
+impl Context {
+    /// For a directory with ca.pem, `NAME.pem` and `NAME.key`.
+    pub fn with_certificate(name: &str, endpoints: Vec<String>) -> Context {
+        let [cert, key] = ["pem", "key"].map(|kind| Some(format!("{name}.{kind}").into()));
+        Context { endpoints, ca: "ca.pem".into(), cert, key, token_file: None }
+    }
+}
+
 /// What `invite` writes and `join` reads. Holds the new member's key and the sealing key: as secret as both.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -146,13 +154,7 @@ pub(crate) fn first_member(
     let ca = pki::make_ca(&cluster.name, now).map_err(InitError::Pki)?;
     let cert = issue(&ca, &member, now)?;
     let admin = pki::make_operator(&ca, "admin", now).map_err(InitError::Pki)?;
-    let context = Context {
-        endpoints: vec![format!("https://{}", member.api_addr)],
-        ca: "ca.pem".into(),
-        cert: Some("admin.pem".into()),
-        key: Some("admin.key".into()),
-        token_file: None,
-    };
+    let context = Context::with_certificate("admin", vec![format!("https://{}", member.api_addr)]);
     files::create_dir(home.dir()).map_err(InitError::File)?;
     write_all(&[
         (home.ca_key(), ca.key.as_str(), Access::Member),
@@ -195,14 +197,12 @@ pub fn invite_with(
             id.0
         )));
     }
-    if !home.ca_key().exists() {
+    let Some(ca) = Issued::ca_in(home).map_err(InitError::File)? else {
         let why = format!("{} does not exist; run `invite` where `init` was run", home.ca_key().display());
         return Err(InitError::Refused(why));
-    }
+    };
     let member = addrs.into_member(id);
     configuration(home, &config.cluster, &member)?;
-    let ca_key = Zeroizing::new(files::read_text(&home.ca_key()).map_err(InitError::File)?);
-    let ca = Issued { cert: files::read_text(&home.ca_cert()).map_err(InitError::File)?, key: ca_key };
     let issued = issue(&ca, &member, now)?;
     let endpoint = format!("https://{}", member.api_addr);
     let bundle = Bundle {
@@ -242,14 +242,9 @@ pub fn join_from(home: &Home, source: &str, text: &str) -> Result<Config, InitEr
     refuse_existing(home)?;
     let mut bundle: Bundle = document::read(source, text).map_err(InitError::Document)?;
     let others = text.lines().filter_map(|line| line.strip_prefix(ENDPOINT)).map(str::to_owned);
-    let context = Context {
-        // Its own comes last: until it is added, it knows nothing of the cluster.
-        endpoints: others.chain([format!("https://{}", bundle.member.api_addr)]).collect(),
-        ca: "ca.pem".into(),
-        cert: Some("member.pem".into()),
-        key: Some("member.key".into()),
-        token_file: None,
-    };
+    // Its own comes last: until it is added, it knows nothing of the cluster.
+    let endpoints = others.chain([format!("https://{}", bundle.member.api_addr)]).collect();
+    let context = Context::with_certificate("member", endpoints);
     if bundle.format != BUNDLE_FORMAT {
         let why = format!(
             "the bundle has format {}, but this program reads format {BUNDLE_FORMAT}; install the same version on both machines",
@@ -326,7 +321,8 @@ fn configuration(home: &Home, cluster: &Cluster, member: &Member) -> Result<(Str
     Ok((text, config))
 }
 
-fn context_text(context: &Context) -> Result<String, InitError> {
+/// As it stands in `hactl.toml`.
+pub fn context_text(context: &Context) -> Result<String, InitError> {
     let body = to_toml(context)?;
     Ok(format!("# Where hactl finds the cluster: `hactl --context FILE` or HACTL_CONFIG=FILE.\n{body}"))
 }

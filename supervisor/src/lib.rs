@@ -35,6 +35,7 @@ pub mod pki;
 mod poll;
 pub mod probe;
 pub mod recovery;
+pub mod renewal;
 mod roster;
 pub mod runtime;
 pub mod seal;

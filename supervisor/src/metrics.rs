@@ -228,6 +228,7 @@ impl Metrics {
             | Command::Withdraw { .. }
             | Command::Distrust { .. }
             | Command::Adopt { .. }
+            | Command::Access(_)
             | Command::Retire { .. }
             | Command::Backup { .. }
             | Command::TookOver { .. } => {}

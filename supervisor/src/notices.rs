@@ -10,7 +10,6 @@ pub mod webhook;
 use crate::api::ApiState;
 use crate::clock;
 use crate::config::Home;
-use crate::expiry::Validity;
 use phases::Phases;
 use policies::{Coverage, InstanceId, MemberId, Wall};
 use problems::Problems;
@@ -50,19 +49,15 @@ pub enum Status {
 }
 
 /// Runs until it is dropped, or returns the panic of one of its tasks.
-pub(crate) async fn run(home: Home, member: ApiState, certificates: Vec<Validity>) -> Result<(), JoinError> {
+pub(crate) async fn run(home: Home, member: ApiState) -> Result<(), JoinError> {
     let (queue, waiting) = mpsc::channel(QUEUE_MAX);
     tokio::select! {
-        ended = watch(&member, &certificates, &queue) => ended,
+        ended = watch(&member, &queue) => ended,
         () = webhook::deliver(&home, &member.config, &member.metrics, waiting) => Ok(()),
     }
 }
 
-async fn watch(
-    member: &ApiState,
-    certificates: &[Validity],
-    queue: &mpsc::Sender<Notice>,
-) -> Result<(), JoinError> {
+async fn watch(member: &ApiState, queue: &mpsc::Sender<Notice>) -> Result<(), JoinError> {
     let ApiState { store, metrics, .. } = member;
     let mut phases = store.read(Phases::after);
     let (mut own, mut cluster) = (Problems::default(), Problems::default());
@@ -80,6 +75,7 @@ async fn watch(
             notices.extend(entered.notice().filter(|_| store.is_leader()));
         }
         let is_leaderless = members.contains(&store.me()) && store.leader().is_none();
+        let certificates = &member.certificates.of(store.me());
         let mut changes =
             own.changes(problems::of_member(store.me(), is_leaderless, certificates, clock::system()), now);
         if view.leads.is_some() {
@@ -89,7 +85,9 @@ async fn watch(
             if Instant::now() >= next_look {
                 next_look =
                     Instant::now() + PAUSE_PER_NODE * u32::try_from(view.nodes.len()).unwrap_or(u32::MAX);
-                let found = problems::of_cluster(&store.read(Clone::clone), &view, &members, &uncovered);
+                let state = store.read(Clone::clone);
+                let mut found = problems::of_cluster(&state, &view, &members, &uncovered);
+                found.extend(problems::of_users(&state, clock::wall()));
                 changes.extend(cluster.changes(found, now));
             }
         } else {

@@ -1,16 +1,21 @@
 //! Makes the cluster's own certificates: the CA, the members', the operators'.
 //!
 //! Why it exists: a cluster must be safe from its first packet without a certificate authority that someone has to run.
-//! What it never does: trust any other authority, keep the CA's key in memory, or put it anywhere but in the
-//! directory in which the cluster was made.
+//! What it never does: trust any other authority, keep the CA's key in memory, or send it anywhere.
 
-use crate::config::host_port;
+use crate::config::{Home, host_port};
+use crate::files::{self, FileError};
 use jiff::{Timestamp, ToSpan, tz::TimeZone};
-use policies::MemberId;
+use policies::{MemberId, UserId};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    KeyUsagePurpose, PublicKeyData, SanType, SubjectPublicKeyInfo,
 };
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use std::net::IpAddr;
+use std::time::Duration;
+use x509_parser::prelude::{GeneralName, X509Certificate};
 use zeroize::Zeroizing;
 
 /// Certificates are valid for ten years, as the hardware they live on: nothing here may stop a cluster because nobody
@@ -24,6 +29,10 @@ pub enum PkiError {
     /// The clock is outside of the years that certificates can say.
     #[error("this machine's date is out of range for a certificate; set the clock")]
     Clock(#[source] jiff::Error),
+    #[error("ca.key is not the key of ca.pem; use the copy from this cluster's `init` or `restore`")]
+    ForeignKey,
+    #[error("the certificate is damaged")]
+    Damaged,
 }
 
 /// A certificate with its key, both as PEM. The key's memory is cleared on drop.
@@ -33,18 +42,97 @@ pub struct Issued {
     pub key: Zeroizing<String>,
 }
 
+impl Issued {
+    /// The cluster's CA, if its key is in this directory.
+    pub(crate) fn ca_in(home: &Home) -> Result<Option<Issued>, FileError> {
+        if !home.ca_key().exists() {
+            return Ok(None);
+        }
+        let key = Zeroizing::new(files::read_text(&home.ca_key())?);
+        Ok(Some(Issued { cert: files::read_text(&home.ca_cert())?, key }))
+    }
+}
+
 /// Name in a member's certificate: its common name and one of its DNS names.
 pub fn member_name(id: MemberId) -> String {
     format!("member-{}", id.0)
 }
 
 pub fn make_ca(cluster: &str, now: Timestamp) -> Result<Issued, PkiError> {
-    let mut params = params(&format!("{cluster} ha-supervisor CA"), vec![], now)?;
+    let key = KeyPair::generate().map_err(failed("generate the CA's key"))?;
+    let cert = sign_ca(params(&format!("{cluster} ha-supervisor CA"), vec![], now)?, &key)?;
+    Ok(Issued { cert, key: Zeroizing::new(key.serialize_pem()) })
+}
+
+fn sign_ca(mut params: CertificateParams, key: &KeyPair) -> Result<String, PkiError> {
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let key = KeyPair::generate().map_err(failed("generate the CA's key"))?;
-    let cert = params.self_signed(&key).map_err(failed("create the CA's certificate"))?;
+    Ok(params.self_signed(key).map_err(failed("create the CA's certificate"))?.pem())
+}
+
+/// Makes a user's client certificate. The cluster knows it by its fingerprint, so it needs neither the CA nor an end.
+pub fn make_user(name: &UserId) -> Result<Issued, PkiError> {
+    let mut params = params(&format!("user/{name}"), vec![], Timestamp::now())?;
+    params.not_after = rcgen::date_time_ymd(9999, 12, 31);
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    let key = KeyPair::generate().map_err(failed("generate a key"))?;
+    let cert = params.self_signed(&key).map_err(failed("sign a certificate"))?;
     Ok(Issued { cert: cert.pem(), key: Zeroizing::new(key.serialize_pem()) })
+}
+
+/// The same certificate, for the same key, with a later end. It may be the CA's own.
+///
+/// Its start stays, so a clock that is ahead cannot make one that is not valid yet.
+pub fn renew(ca: &Issued, old: &CertificateDer<'_>, now: Timestamp) -> Result<String, PkiError> {
+    let old = parse(old)?;
+    let name = old.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
+    let mut params = params(name.ok_or(PkiError::Damaged)?, vec![], now)?;
+    params.not_before = old.validity().not_before.to_datetime();
+    params.not_after += Duration::from_secs(now.as_second().rem_euclid(86_400).unsigned_abs());
+    params.serial_number = Some(rand::random::<u64>().into());
+    if old.is_ca() {
+        return sign_ca(params, &key_of(ca)?);
+    }
+    let names = old.subject_alternative_name().map_err(|_| PkiError::Damaged)?;
+    params.subject_alt_names =
+        names.iter().flat_map(|it| &it.value.general_names).filter_map(same_name).collect();
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    if old.extended_key_usage().map_err(|_| PkiError::Damaged)?.is_some_and(|it| it.value.server_auth) {
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+    }
+    let key = SubjectPublicKeyInfo::from_der(old.public_key().raw).map_err(failed("read a public key"))?;
+    sign(ca, params, &key)
+}
+
+/// Whether `new` is for the same key and name as `old`, and ends later.
+pub fn is_renewal(old: &CertificateDer<'_>, new: &str) -> Result<bool, PkiError> {
+    let new = from_pem(new)?;
+    let (old, new) = (parse(old)?, parse(&new)?);
+    Ok(old.public_key().raw == new.public_key().raw
+        && old.subject().to_string() == new.subject().to_string()
+        && old.validity().not_after < new.validity().not_after)
+}
+
+fn same_name(name: &GeneralName<'_>) -> Option<SanType> {
+    match name {
+        GeneralName::DNSName(name) => (*name).try_into().ok().map(SanType::DnsName),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from)).ok().map(SanType::IpAddress)
+        }
+        _ => None,
+    }
+}
+
+/// The first certificate in a text.
+pub(crate) fn from_pem(text: &str) -> Result<CertificateDer<'static>, PkiError> {
+    let der = CertificateDer::from_pem_slice(text.as_bytes()).map_err(|_| PkiError::Damaged)?;
+    parse(&der)?;
+    Ok(der)
+}
+
+fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, PkiError> {
+    x509_parser::parse_x509_certificate(der).map(|(_, cert)| cert).map_err(|_| PkiError::Damaged)
 }
 
 /// Makes a member's certificate: server and client, for its number, its addresses' hosts and `localhost`.
@@ -89,14 +177,24 @@ fn params(name: &str, subject_names: Vec<String>, now: Timestamp) -> Result<Cert
     Ok(params)
 }
 
-fn issue(ca: &Issued, mut params: CertificateParams) -> Result<Issued, PkiError> {
+fn issue(ca: &Issued, params: CertificateParams) -> Result<Issued, PkiError> {
+    let key = KeyPair::generate().map_err(failed("generate a key"))?;
+    Ok(Issued { cert: sign(ca, params, &key)?, key: Zeroizing::new(key.serialize_pem()) })
+}
+
+fn sign(ca: &Issued, mut params: CertificateParams, key: &impl PublicKeyData) -> Result<String, PkiError> {
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.use_authority_key_identifier_extension = true;
-    let ca_key = KeyPair::from_pem(&ca.key).map_err(failed("read the CA's key"))?;
-    let issuer = Issuer::from_ca_cert_pem(&ca.cert, ca_key).map_err(failed("read the CA's certificate"))?;
-    let key = KeyPair::generate().map_err(failed("generate a key"))?;
-    let cert = params.signed_by(&key, &issuer).map_err(failed("sign a certificate"))?;
-    Ok(Issued { cert: cert.pem(), key: Zeroizing::new(key.serialize_pem()) })
+    let issuer =
+        Issuer::from_ca_cert_pem(&ca.cert, key_of(ca)?).map_err(failed("read the CA's certificate"))?;
+    Ok(params.signed_by(key, &issuer).map_err(failed("sign a certificate"))?.pem())
+}
+
+/// A restored cluster has a new CA, and the old key's offline copy may still be at hand.
+fn key_of(ca: &Issued) -> Result<KeyPair, PkiError> {
+    let key = KeyPair::from_pem(&ca.key).map_err(failed("read the CA's key"))?;
+    let is_its = parse(&from_pem(&ca.cert)?)?.public_key().raw == key.subject_public_key_info();
+    is_its.then_some(key).ok_or(PkiError::ForeignKey)
 }
 
 fn failed(doing: &'static str) -> impl FnOnce(rcgen::Error) -> PkiError {

@@ -14,6 +14,7 @@ use raft_store::{Member, OpenError, Survivor};
 use std::io;
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpStream, lookup_host};
 use zeroize::Zeroizing;
@@ -80,7 +81,13 @@ async fn must_be_gone(members: &[Member], confirm: Confirm<'_>) -> Result<(), Re
     must_be_silent(members).await
 }
 
-async fn found(survivor: Survivor, config: &Config, by: &str, reason: &str) -> Result<Vec<Event>, OpenError> {
+async fn found(
+    mut survivor: Survivor,
+    config: &Config,
+    by: &str,
+    reason: &str,
+) -> Result<Vec<Event>, OpenError> {
+    Arc::make_mut(&mut survivor.state.access).session_salt = crate::seal::draw_salt();
     let (address, api) = (config.member.member_addr.clone(), config.member.api_addr.clone());
     survivor.found(&Member { id: config.me(), address, api, voter: true }, by, reason, clock::wall()).await
 }
@@ -121,6 +128,8 @@ pub async fn restore(
     let config = init::first_member(home, id, &cluster, addresses, &seal_key, jiff::Timestamp::now())?;
     let mut survivor = Survivor::open(&home.store(), id, &cluster.id)?;
     (survivor.state, survivor.members) = (state, members);
+    // The old CA's certificates count for nothing, and the new one has just made an `admin`.
+    Arc::make_mut(&mut survivor.state.access).revoked.remove("admin");
     let events =
         found(survivor, &config, "restore", &format!("restored from the backup of {}", time::utc(taken)))
             .await?;

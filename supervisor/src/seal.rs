@@ -90,6 +90,11 @@ impl fmt::Display for Secret<'_> {
     }
 }
 
+/// For [`Seal::salted`]: too long to be guessed.
+pub(crate) fn draw_salt() -> String {
+    hex(&rand::random::<[u8; 16]>())
+}
+
 /// The cluster's sealing key, ready for use. Its memory is cleared when the last clone is dropped.
 #[derive(Clone)]
 pub struct Seal {
@@ -117,6 +122,11 @@ impl Seal {
     /// What join codes are made with.
     pub(crate) fn join_key(&self) -> &Key {
         &self.join_key
+    }
+
+    /// The same key, for records that open only with this salt.
+    pub(crate) fn salted(&self, salt: &str) -> Seal {
+        Seal { cluster_id: format!("{}/{salt}", self.cluster_id), ..self.clone() }
     }
 
     pub fn cluster(&self) -> &str {

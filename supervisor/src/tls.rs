@@ -1,14 +1,22 @@
 //! TLS settings from the files of a member's directory: for traffic between members and for the HTTPS API.
 //!
-//! Why it exists: there is one place that says what is trusted: certificates of the cluster's own CA, TLS 1.3, the
-//! ring provider. What it never does: trust the machine's list of authorities, or fall back to an older version.
+//! Why it exists: there is one place that says what is trusted: certificates of the cluster's own CA and of its users,
+//! TLS 1.3, the ring provider. What it never does: trust the machine's list of authorities, or fall back to an older version.
+
+mod known;
+mod own;
 
 use crate::config::Home;
 use crate::files::{self, FileError};
+use known::KnownClients;
+use own::Own;
+use raft_store::Store;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ResolvesServerCert, WebPkiClientVerifier};
+use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,7 +35,8 @@ pub enum TlsError {
     },
     #[error("{}: the certificate is damaged; restore it from a backup", path.display())]
     X509 { path: PathBuf, source: x509_parser::error::X509Error },
-    /// A certificate, a key and the CA do not belong together.
+    #[error("cannot use {} with {}", cert.display(), key.display())]
+    Pair { cert: PathBuf, key: PathBuf, source: Box<rustls::Error> },
     #[error("cannot {doing}")]
     Rustls { doing: &'static str, source: rustls::Error },
     #[error("cannot use the CA to check client certificates")]
@@ -35,10 +44,10 @@ pub enum TlsError {
 }
 
 /// The CA and one certificate with its key.
+#[derive(Clone)]
 pub struct Credentials {
     roots: Arc<RootCertStore>,
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
+    own: Arc<Own>,
 }
 
 impl Credentials {
@@ -48,14 +57,18 @@ impl Credentials {
 
     /// From three PEM files.
     pub fn load(ca: &Path, cert: &Path, key: &Path) -> Result<Self, TlsError> {
-        let chain = vec![read_cert(cert)?];
-        let key = read_key(key)?;
-        Ok(Credentials { roots: read_roots(ca)?, chain, key })
+        let own = Arc::new(Own::new(read_pair(cert, key)?));
+        Ok(Credentials { roots: read_roots(ca)?, own })
+    }
+
+    /// All servers and clients that were made from these credentials show the member's present certificate from now on.
+    pub(crate) fn reload(&self, home: &Home) -> Result<(), TlsError> {
+        read_pair(&home.member_cert(), &home.member_key()).map(|pair| self.own.replace(pair))
     }
 
     /// Server for other members: they must show a certificate of the CA. Whose it is, raft-store checks.
     pub fn member_server(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        self.server(false, &[])
+        server(self.by_the_ca()?, self.own.clone(), &[])
     }
 
     pub fn member_client(&self) -> Result<Arc<ClientConfig>, TlsError> {
@@ -63,60 +76,52 @@ impl Credentials {
     }
 
     /// Server of the HTTPS API: a client certificate is checked if there is one; without it a token must come.
-    pub fn api_server(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        self.server(true, &[b"h2", b"http/1.1"])
+    pub fn api_server(&self, store: Store) -> Result<Arc<ServerConfig>, TlsError> {
+        server(Arc::new(KnownClients { ca: self.by_the_ca()?, store }), self.own.clone(), HTTP)
     }
 
     /// Client that shows this certificate.
     pub fn client(&self) -> Result<ClientConfig, TlsError> {
-        let doing = "set up a TLS client";
-        client_builder(self.roots.clone(), doing)?
-            .with_client_auth_cert(self.chain.clone(), self.key.clone_key())
-            .map_err(|source| TlsError::Rustls { doing, source })
+        Ok(client_builder(self.roots.clone())?.with_client_cert_resolver(self.own.clone()))
     }
 
-    fn server(&self, anonymous: bool, protocols: &[&[u8]]) -> Result<Arc<ServerConfig>, TlsError> {
-        let doing = "set up a TLS server";
-        let clients = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider());
-        let clients = if anonymous { clients.allow_unauthenticated() } else { clients };
-        let clients = clients.build().map_err(TlsError::Verifier)?;
-        let mut config = ServerConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(|source| TlsError::Rustls { doing, source })?
-            .with_client_cert_verifier(clients)
-            .with_single_cert(self.chain.clone(), self.key.clone_key())
-            .map_err(|source| TlsError::Rustls { doing, source })?;
-        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
-        Ok(Arc::new(config))
+    /// Server of the web console: it asks for no certificate, and shows the console's own if there is one.
+    pub fn console_server(&self, home: &Home) -> Result<Arc<ServerConfig>, TlsError> {
+        let own = match home.console_cert().exists() {
+            true => Arc::new(Own::new(read_pair(&home.console_cert(), &home.console_key())?)),
+            false => self.own.clone(),
+        };
+        server(WebPkiClientVerifier::no_client_auth(), own, HTTP)
+    }
+
+    fn by_the_ca(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+        WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider())
+            .build()
+            .map_err(TlsError::Verifier)
     }
 }
 
-/// Server of the web console: it asks for no certificate, and shows the console's own if there is one.
-pub fn console_server(home: &Home) -> Result<Arc<ServerConfig>, TlsError> {
-    let (cert, key) = match home.console_cert().exists() {
-        true => (home.console_cert(), home.console_key()),
-        false => (home.member_cert(), home.member_key()),
-    };
-    let text = files::read_text(&cert).map_err(TlsError::File)?;
-    let chain: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    let chain = chain.map_err(|source| TlsError::Pem { path: cert, what: "certificate", source })?;
-    let refused = |source| TlsError::Rustls { doing: "use console.pem with console.key", source };
+const HTTP: &[&[u8]] = &[b"h2", b"http/1.1"];
+
+fn server(
+    clients: Arc<dyn ClientCertVerifier>,
+    own: Arc<dyn ResolvesServerCert>,
+    protocols: &[&[u8]],
+) -> Result<Arc<ServerConfig>, TlsError> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(refused)?
-        .with_no_client_auth()
-        .with_single_cert(chain, read_key(&key)?)
-        .map_err(refused)?;
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        .map_err(|source| TlsError::Rustls { doing: "set up a TLS server", source })?
+        .with_client_cert_verifier(clients)
+        .with_cert_resolver(own);
+    config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).collect();
     Ok(Arc::new(config))
 }
 
 /// Client without a certificate, for those who have a token.
 pub fn token_client(ca: &Path) -> Result<ClientConfig, TlsError> {
-    Ok(client_builder(read_roots(ca)?, "set up a TLS client")?.with_no_client_auth())
+    Ok(client_builder(read_roots(ca)?)?.with_no_client_auth())
 }
 
-/// Common name of a certificate that the CA check has accepted.
 pub fn common_name(cert: &CertificateDer<'_>) -> Option<String> {
     let (_, cert) = x509_parser::parse_x509_certificate(cert).ok()?;
     let name = cert.subject().iter_common_name().next()?;
@@ -125,11 +130,10 @@ pub fn common_name(cert: &CertificateDer<'_>) -> Option<String> {
 
 fn client_builder(
     roots: Arc<RootCertStore>,
-    doing: &'static str,
 ) -> Result<rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert>, TlsError> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(|source| TlsError::Rustls { doing, source })?;
+        .map_err(|source| TlsError::Rustls { doing: "set up a TLS client", source })?;
     Ok(builder.with_root_certificates(roots))
 }
 
@@ -137,6 +141,20 @@ pub(crate) fn read_cert(path: &Path) -> Result<CertificateDer<'static>, TlsError
     let text = files::read_text(path).map_err(TlsError::File)?;
     let not_pem = |source| TlsError::Pem { path: path.to_owned(), what: "certificate", source };
     CertificateDer::from_pem_slice(text.as_bytes()).map_err(not_pem)
+}
+
+/// A certificate chain and its key.
+fn read_pair(cert: &Path, key: &Path) -> Result<CertifiedKey, TlsError> {
+    let text = files::read_text(cert).map_err(TlsError::File)?;
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    let chain = chain
+        .and_then(|chain| if chain.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(chain) })
+        .map_err(|source| TlsError::Pem { path: cert.to_owned(), what: "certificate", source })?;
+    CertifiedKey::from_der(chain, read_key(key)?, &provider()).map_err(|source| TlsError::Pair {
+        cert: cert.to_owned(),
+        key: key.to_owned(),
+        source: source.into(),
+    })
 }
 
 fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {

@@ -114,6 +114,7 @@ impl Engine {
             | Command::Cancel { .. }
             | Command::Withdraw { .. }
             | Command::Distrust { .. }
+            | Command::Access(_)
             | Command::Retire { .. }
             | Command::Backup { .. }
             | Command::Release { .. } => {}

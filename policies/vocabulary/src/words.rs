@@ -92,6 +92,10 @@ name!(
     /// Who owns an instance: a customer, a department, a project.
     TenantId
 );
+name!(
+    /// A person or a program with credentials of its own for the API.
+    UserId
+);
 
 name!(
     /// A program of an `exec` provider, in each member's own directory of such programs; never a path.

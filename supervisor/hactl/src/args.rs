@@ -7,6 +7,7 @@ mod openstack;
 mod order;
 mod policy;
 mod tenant;
+mod user;
 
 pub(crate) use instance::{ColdStart, InstanceVerb, PowerOrder};
 pub(crate) use inventory::{Export, Import, NodeSet, Writing};
@@ -15,6 +16,7 @@ pub(crate) use openstack::OpenstackVerb;
 pub(crate) use order::OrderVerb;
 pub(crate) use policy::PolicyVerb;
 pub(crate) use tenant::AsTenant;
+pub(crate) use user::{UserAdd, UserVerb};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use policies::{BootDevice, Mac};
@@ -174,6 +176,9 @@ pub(crate) enum Verb {
     /// List or cancel orders that have not begun.
     #[command(subcommand)]
     Order(OrderVerb),
+    /// Manage who may use the cluster.
+    #[command(subcommand)]
+    User(UserVerb),
     /// Save the inventory, policies and placements in an encrypted file.
     ///
     /// `ha-supervisord restore` needs the file and a copy of the members' seal.key. Keep that copy elsewhere.

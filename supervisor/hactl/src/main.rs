@@ -41,6 +41,7 @@ mod still;
 #[path = "../../src/story.rs"]
 mod story;
 mod until;
+mod user;
 mod wait;
 mod watching;
 mod web_console;

@@ -164,6 +164,10 @@ impl Session {
         self.context.name.as_deref()
     }
 
+    pub(crate) fn ca(&self) -> &Path {
+        &self.context.ca
+    }
+
     pub(crate) fn timeout(&self) -> Duration {
         self.timeout
     }
@@ -206,6 +210,7 @@ impl Session {
                 self.confirm_node(&node, yes, warning).await?;
                 self.order(&format!("/v1/nodes/{}/confirm-off", segment(&node)), &Reason { reason }).await
             }
+            Verb::User(verb) => self.user(verb).await,
             Verb::Order(verb) => self.orders(verb).await,
             Verb::Backup { path, keep } => self.back_up(&path, keep).await,
             Verb::Verify => self.verify().await,
@@ -326,7 +331,7 @@ impl Session {
     }
 
     /// Says how `--until` was understood.
-    fn tell_end(&self, what: &str, until: Option<policies::Wall>) -> Done {
+    pub(crate) fn tell_end(&self, what: &str, until: Option<policies::Wall>) -> Done {
         let line = until.map(|until| format!("{what} at {}", self.printer.screen().deadline(until)));
         crate::wait::Told::default().tell(Vec::from_iter(line)).map(|()| ExitCode::SUCCESS)
     }

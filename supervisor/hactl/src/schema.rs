@@ -133,6 +133,11 @@ const VERBS: &[(&str, Prints)] = &[
     ("spare release", Answer("post", "/v1/nodes/{name}/release")),
     ("spare remove", Answer("delete", "/v1/nodes/{name}")),
     ("status", Answer("get", "/v1/status")),
+    ("user add", Answer("post", "/v1/users")),
+    ("user list", Answer("get", "/v1/users")),
+    ("user remove", COMMITTED),
+    ("user revoke", COMMITTED),
+    ("user set", COMMITTED),
     ("verify", Answer("get", "/v1/verify")),
     ("watch", Text("a full-screen view")),
 ];

@@ -189,7 +189,7 @@ pub(super) fn checked(reason: &str) -> Result<String, Problem> {
 }
 
 /// An order that has ended before it begins is a slip of the pen.
-fn in_the_future(until: Wall) -> Result<Wall, Problem> {
+pub(super) fn in_the_future(until: Wall) -> Result<Wall, Problem> {
     match until > clock::wall() {
         true => Ok(until),
         false => Err(Problem::bad_request(

@@ -8,11 +8,12 @@ use super::facts::Facts;
 use super::gate::Force;
 use super::read::{facts, parse};
 use super::{ApiState, Code, Problem};
-use crate::auth::Caller;
+use crate::auth::{Caller, member_named};
 use crate::config::host_port;
 use crate::metrics::health::expected_agents;
 use axum::extract::{Path, Query, Request, State};
 use axum::{Extension, Json};
+use policies::access::AccessChange;
 use policies::{Command, MemberId, NodeId, Sight, first_of};
 use raft_store::Member;
 use serde::{Deserialize, Serialize};
@@ -77,7 +78,7 @@ pub(super) fn lines(state: &ApiState) -> Vec<MemberLine> {
 
 /// A member's certificate is an operator's only while it is a member. Until then it can add itself, as `join --start` does.
 pub(super) fn admit(state: &ApiState, caller: Caller, request: &Request) -> Result<Caller, Problem> {
-    let Some(id) = caller.name.strip_prefix("member-").and_then(|id| id.parse().ok()).map(MemberId) else {
+    let Some(id) = member_named(&caller.name) else {
         return Ok(caller);
     };
     // Only the leader is sure to know a new member, and every change passes it.
@@ -114,14 +115,15 @@ fn some_of(nodes: &[&NodeId]) -> String {
     first_of(nodes.iter().map(ToString::to_string), 3).join(", ")
 }
 
-/// What is wrong with members, for the status.
+/// What is wrong with members and credentials, for the status.
 pub(super) fn attention(state: &ApiState, facts: Facts<'_>) -> Vec<Attention> {
     let concerns = state.store.concerns().into_iter().map(|(id, it)| (id, crate::concerns::words(id, &it)));
     let deaf = unheard(facts).into_iter().map(|(id, nodes)| {
         (id, (format!("has never received a heartbeat from {}", some_of(&nodes)), TELL_AGENTS.to_owned()))
     });
     let line = |(id, (what, next))| Attention { about: format!("member/{id}"), what, next: Some(next) };
-    concerns.chain(deaf).map(line).collect()
+    let access = super::certificates::attention(state).chain(super::users::expiring(facts.state, facts.now));
+    concerns.chain(deaf).map(line).chain(access).collect()
 }
 
 /// The nodes that no majority of these voters has ever heard, although they are heard.
@@ -208,10 +210,16 @@ pub(super) async fn remove(
         }
     }
     // First, so that no crash leaves a removed member with a valid certificate.
-    if !state.store.read(|committed| committed.level.is_first()) {
+    let has_records = !state.store.read(|committed| committed.level.is_first());
+    if has_records {
         drop(propose(&state, &caller, Command::Retire { member: id }).await?);
     }
     state.store.remove(id).await.map_err(|error| Problem::of_member(&error))?;
+    // Afterwards, so that the member never learns it.
+    if has_records {
+        let change = AccessChange::EndSessions { salt: crate::seal::draw_salt() };
+        drop(propose(&state, &caller, Command::Access(change)).await?);
+    }
     note(&state, &caller, format!("removed {id}")).await
 }
 

@@ -8,6 +8,7 @@ pub mod answers;
 mod backup;
 mod board;
 mod boot;
+mod certificates;
 mod change;
 pub mod compare;
 mod console;
@@ -40,10 +41,12 @@ mod read;
 mod serve;
 mod spares;
 mod tenant;
+mod users;
 mod verify;
 mod web;
 
 pub use boot::boot_router;
+pub(crate) use certificates::Renewed;
 pub(crate) use change::read_json;
 pub use change::{Applying, Draining, Limited, Reason, Switch};
 pub use console::{HOW as CONSOLE_HOW, Typing};
@@ -66,6 +69,8 @@ pub use problem::{Code, Problem};
 pub use providers::ProviderLine;
 pub use serve::{Peer, serve};
 pub use spares::SpareLine;
+pub(crate) use users::expiring as expiring_users;
+pub use users::{NewUser, Revoking, UserAdded, UserLine, UserRights};
 pub use verify::{Adopting, Comparison};
 pub use web::WebError;
 pub(crate) use web::console as web_console;
@@ -75,6 +80,7 @@ use crate::auth::{Caller, Reach, Role, Tokens};
 use crate::clock;
 use crate::config::Config;
 use crate::metrics::Metrics;
+use crate::renewal::Certificates;
 use crate::runtime::Question;
 use crate::seal::Seal;
 use crate::tenants::Tenants;
@@ -103,6 +109,7 @@ pub struct ApiState {
     pub seal: Seal,
     pub metrics: Metrics,
     pub tokens: Arc<Tokens>,
+    pub certificates: Arc<Certificates>,
     pub tenants: Arc<Tenants>,
     pub config: Arc<Config>,
     pub kept: Arc<Kept>,
@@ -138,6 +145,7 @@ fn answered_here() -> Router<ApiState> {
         .route("/v1/events", get(events::list))
         .route("/v1/events/follow", get(events::follow))
         .route("/v1/heartbeat-address", get(enrol::heartbeat_address))
+        .route("/v1/certificates", get(certificates::list).post(certificates::renew))
         .route("/v1/me", get(web::sign_in::me))
         .route("/v1/console-link", post(web::sign_in::link))
         .route("/v1/refusals", get(board::refusals::list))
@@ -205,6 +213,9 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/members", post(members::add))
         .route("/v1/members/{id}", delete(members::remove))
         .route("/v1/members/{id}/promote", post(members::promote))
+        .route("/v1/users", get(users::list).post(users::add))
+        .route("/v1/users/{name}", delete(users::remove).put(users::set))
+        .route("/v1/revocations", post(users::revoke))
         .route("/v1/leader", post(members::transfer))
         .route("/v1/orders", get(orders::list))
         .route("/v1/orders/{kind}/{name}/cancel", post(orders::cancel))
@@ -282,7 +293,7 @@ pub const TENANT_TOKEN: &str = "x-auth-token";
 /// Which of several clouds gave it.
 pub const TENANT_PROVIDER: &str = "x-ha-provider";
 
-/// Lets a request through only with a caller whose role allows its method: reading needs `reader`, all else `operator`.
+/// Lets a request through only with a caller whose role allows it.
 async fn authenticate(
     State(state): State<ApiState>,
     Extension(peer): Extension<Peer>,
@@ -290,7 +301,7 @@ async fn authenticate(
     next: Next,
 ) -> Response {
     let admitted = match origin::check(&request)
-        .and_then(|()| Shown::take(&state, request.headers_mut(), peer.caller))
+        .and_then(|()| Shown::take(&state, request.headers_mut(), peer.certificate.as_deref()))
     {
         Ok(shown) => shown.proof.caller(&state).await.map(|caller| (caller, shown)),
         Err(problem) => Err(problem),
@@ -298,7 +309,7 @@ async fn authenticate(
     let allowed = admitted.and_then(|(caller, shown)| {
         let caller = match shown.proof {
             proof::Proof::Certificate(_) => members::admit(&state, caller, &request)?,
-            proof::Proof::Token(_) | proof::Proof::Keystone { .. } => caller,
+            proof::Proof::Fingerprint(_) | proof::Proof::Token(_) | proof::Proof::Keystone { .. } => caller,
         };
         Ok((may(caller, &request)?, shown))
     });
@@ -320,8 +331,9 @@ async fn authenticate(
 fn may(caller: Caller, request: &Request) -> Result<Caller, Problem> {
     let route = request.extensions().get::<MatchedPath>().map(MatchedPath::as_str);
     tenant::may_use(&caller, request.method(), route)?;
-    let needed = match *request.method() {
-        Method::GET | Method::HEAD => Role::Reader,
+    let needed = match (request.method(), route.unwrap_or_default()) {
+        (&Method::GET | &Method::HEAD, _) | (_, "/v1/console-link") => Role::Reader,
+        (_, "/v1/users" | "/v1/users/{name}" | "/v1/revocations") => Role::Admin,
         _ => Role::Operator,
     };
     if caller.role >= needed {
@@ -329,8 +341,8 @@ fn may(caller: Caller, request: &Request) -> Result<Caller, Problem> {
     }
     let error = format!("{} has the role {} and may not do this", caller.name, caller.role);
     let hint = match caller.reach {
-        Reach::Cluster => "use credentials with the role operator",
-        Reach::Tenant { .. } => "ask the project's administrator for the role member",
+        Reach::Cluster => format!("use credentials with the role {needed}"),
+        Reach::Tenant { .. } => "ask for the role operator; in OpenStack, for the role member".to_owned(),
     };
     Err(Problem::new(Code::NotAllowed, error, hint))
 }

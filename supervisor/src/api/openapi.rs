@@ -12,7 +12,7 @@ use utoipa::OpenApi;
 #[openapi(
     info(
         title = "Failover supervisor",
-        description = "Every request needs a client certificate signed by the cluster's CA, a bearer token, or X-Auth-Token with a Keystone token from a configured cloud. Keystone users are tenants and see only their own instances and failovers. Reads require the role reader; everything else requires operator (for tenants, the project role member). Requests that only the leader can serve are redirected to it with 307. The web console's listener takes only its session cookie, and asks the leader itself. A request with Origin or Sec-Fetch-Site changes something only as application/json from the same origin."
+        description = "Every request needs a client certificate of a user or from the cluster's CA, a bearer token, or X-Auth-Token with a Keystone token from a configured cloud. Keystone users are tenants and see only their own instances and failovers. Reads require the role reader, changes to users admin; everything else requires operator (for tenants, the project role member). Requests that only the leader can serve are redirected to it with 307. The web console's listener takes only its session cookie, and asks the leader itself. A request with Origin or Sec-Fetch-Site changes something only as application/json from the same origin."
     ),
     paths(
         read::healthz,
@@ -92,6 +92,13 @@ use utoipa::OpenApi;
         members::promote,
         members::remove,
         members::transfer,
+        super::users::list,
+        super::users::add,
+        super::users::set,
+        super::users::remove,
+        super::users::revoke,
+        super::certificates::list,
+        super::certificates::renew,
         super::orders::list,
         super::orders::cancel,
         super::backup::take,

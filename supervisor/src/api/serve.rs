@@ -1,16 +1,16 @@
 //! Accepts connections, of HTTPS or of plain HTTP, and hands their requests to a router.
 //!
 //! Why it exists: `axum::serve` knows neither TLS nor limits. Here each connection has a place among
-//! `connections_max`, a time limit for its handshake and for each request's headers, and the name in its client
+//! `connections_max`, a time limit for its handshake and for each request's headers, and its client
 //! certificate goes along with every request. One that does not authenticate is closed, and at once if its place is needed. What it never does: wait for one connection while another is ready.
 
-use crate::auth::{Caller, caller_of_certificate};
 use crate::config::Api;
 use axum::{Extension, Router};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 use raft_store::{Guest, Places, Vacancy};
+use rustls::pki_types::CertificateDer;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,8 +23,8 @@ use tokio_rustls::TlsAcceptor;
 /// What the accept loop adds to every request.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// Who the client certificate names, if there was one with a role.
-    pub caller: Option<Caller>,
+    /// The client's, if the handshake has accepted one.
+    pub certificate: Option<Arc<CertificateDer<'static>>>,
     pub address: SocketAddr,
     pub(super) guest: Guest,
 }
@@ -59,7 +59,7 @@ pub async fn serve(
         let Some((stream, address, place)) = accepted else { continue };
         let (acceptor, router, stop) = (acceptor.clone(), router.clone(), stop.clone());
         connections.spawn(places.seat(place, move |guest| {
-            connection(stream, Peer { caller: None, address, guest }, acceptor, limits, router, stop)
+            connection(stream, Peer { certificate: None, address, guest }, acceptor, limits, router, stop)
         }));
     }
     let all_ended = async {
@@ -112,7 +112,7 @@ async fn connection(
         Err(_) => return tracing::debug!(%address, "TLS handshake timed out"),
     };
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    peer.caller = certificate.and_then(caller_of_certificate);
+    peer.certificate = certificate.cloned().map(Arc::new);
     requests(stream, peer, header_time, router, stop).await;
 }
 

@@ -107,6 +107,13 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("POST", "/v1/members", Closed),
     ("DELETE", "/v1/members/{id}", Closed),
     ("POST", "/v1/members/{id}/promote", Closed),
+    ("GET", "/v1/users", Closed),
+    ("POST", "/v1/users", Closed),
+    ("PUT", "/v1/users/{name}", Closed),
+    ("DELETE", "/v1/users/{name}", Closed),
+    ("POST", "/v1/revocations", Closed),
+    ("GET", "/v1/certificates", Closed),
+    ("POST", "/v1/certificates", Closed),
     ("POST", "/v1/leader", Closed),
     ("GET", "/v1/orders", Closed),
     ("POST", "/v1/orders/{kind}/{name}/cancel", Closed),
@@ -180,6 +187,7 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Withdraw { .. }
         | Command::Distrust { .. }
         | Command::Adopt { .. }
+        | Command::Access(_)
         | Command::Retire { .. }
         | Command::TookOver { .. }
         | Command::Lead { .. } => Err(not_for_tenants(caller)),

@@ -17,7 +17,7 @@ use supervisor::init::{self, Addresses};
 use supervisor::notices::{Notice, Status, webhook};
 use supervisor::seal::Seal;
 use supervisor::service::{self, SERVICE_DIR};
-use supervisor::{clock, daemon, files, inspect, recovery, telemetry, tls};
+use supervisor::{clock, daemon, files, inspect, recovery, renewal, telemetry, tls};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
@@ -109,12 +109,19 @@ enum Verb {
         #[command(flatten)]
         dir: Dir,
     },
+    /// Renew this member's certificates for ten years. A running member does that by itself in their last year.
+    ///
+    /// It needs ca.key in this directory, or in that of another member while both run.
+    Renew {
+        #[command(flatten)]
+        dir: Dir,
+    },
     /// Run the member until it gets SIGTERM or SIGINT.
     Run {
         #[command(flatten)]
         dir: Dir,
     },
-    /// Manage tokens for this member's API.
+    /// Manage tokens that only this member accepts. `hactl user add --token` makes one for the whole cluster.
     #[command(subcommand)]
     Token(TokenVerb),
     /// Post failovers and problems to a chat or another HTTP receiver. Set it on every member.
@@ -148,7 +155,7 @@ enum TokenVerb {
     Create {
         #[command(flatten)]
         dir: Dir,
-        /// Name shown in the event log. NAME@PROJECT limits the token to the instances of that project.
+        /// Name shown in the event log.
         #[arg(long)]
         name: String,
         /// Permissions.
@@ -266,11 +273,13 @@ fn carry_out(verb: Verb) -> Result<()> {
                 runtime()?.block_on(recovery::restore(&home, (&file, &key), addrs.into(), &mut confirm))?;
             say(&after_recovery(&home, &config, &events))?;
             say(&format!(
-                "The cluster has a new CA: keep an offline copy of {}, and create operators' certificates and tokens again.\n",
+                "The cluster has a new CA: keep an offline copy of {}, give users the new ca.pem, and check `hactl user list`: \
+                 users that were removed after the backup are back.\n",
                 home.ca_key().display()
             ))
         }
         Verb::Check { dir } => check(&Home::new(dir.dir)),
+        Verb::Renew { dir } => renew(&Home::new(dir.dir)),
         Verb::Webhook { dir, verb } => manage_webhook(&Home::new(dir.dir), verb),
         Verb::Completion { shell } => {
             let mut script = vec![];
@@ -405,6 +414,17 @@ fn check(home: &Home) -> Result<()> {
         config.member.id,
         config.cluster.name
     ))
+}
+
+fn renew(home: &Home) -> Result<()> {
+    let config = load(home)?;
+    runtime()?.block_on(renewal::renew_by_hand(home, &config))?;
+    for Validity { name, until, .. } in Validity::of_member(home)? {
+        say(&format!("{name}.pem is valid until {}.\n", supervisor::time::utc(until)))?;
+    }
+    say(
+        "A running member uses them within a minute. Copy ca.pem to Prometheus and other clients before their copy expires.\n",
+    )
 }
 
 fn configuration(home: &Home) -> Result<Config> {

@@ -14,7 +14,7 @@ pub(crate) struct Health {
 
 impl Health {
     pub(super) fn new(r: &Registry) -> Result<Self, MetricsError> {
-        let help = "Expiry time of each certificate that this member loaded at start-up.";
+        let help = "Expiry time of each certificate that this member uses.";
         let certificates = gauges(r, "ha_certificate_expiry_timestamp_seconds", help, &["certificate"])?;
         let notices =
             Opts::new("ha_webhook_notices_total", "Webhook notifications, by result: `sent` or `lost`.");
@@ -27,7 +27,7 @@ impl Health {
 
     pub(crate) fn certificates(&self, certificates: &[Validity]) {
         for certificate in certificates {
-            self.certificates.with_label_values(&[certificate.name]).set(timestamp(certificate.until));
+            self.certificates.with_label_values(&[&certificate.name]).set(timestamp(certificate.until));
         }
     }
 
@@ -68,6 +68,13 @@ pub(super) fn describe(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsErro
     for plan in state.plans.values() {
         let trigger = if plan.decision.cause == Cause::Ordered { "operator" } else { "failure" };
         began.with_label_values(&[plan.decision.from.as_str(), trigger]).set(timestamp(plan.at));
+    }
+    let help = "When a user's access ends; absent if it never does, or was granted for less than 30 days.";
+    let expiry = gauges(r, "ha_user_expiry_timestamp_seconds", help, &["user"])?;
+    for (name, user) in &state.access.users {
+        if let Some(until) = user.lasting_until() {
+            expiry.with_label_values(&[name.as_str()]).set(timestamp(until));
+        }
     }
     if let Some(bytes) = resident_bytes() {
         add(r, IntGauge::new("ha_resident_memory_bytes", "Resident memory of this member's process."))?

@@ -116,13 +116,17 @@ pub(super) fn everything() -> String {
     metrics.failovers.with_label_values(&["done"]).inc();
     metrics.cut_again.with_label_values(&["n1"]).inc();
     metrics.phase_seconds.with_label_values(&["fencing"]).observe(1.0);
-    metrics.health.certificates(&[Validity { name: "ca", from: Wall(0), until: Wall(0) }]);
+    metrics.health.certificates(&[Validity { name: "ca".into(), from: Wall(0), until: Wall(0) }]);
     let (calm, failing) = (calm().state, mid_failover().state);
     state.nodes.insert(
         "n2".parse().unwrap(),
         calm.nodes.iter().next().map(|(name, record)| (name.clone(), record.clone())).unwrap().1,
     );
     (state.instances, state.plans) = (calm.instances, failing.plans);
+    let order = policies::Order { until: Some(Wall(u64::MAX)), ..Default::default() };
+    let (role, credential) = (crate::auth::Role::Reader, crate::auth::credential_of(""));
+    let user = policies::access::User { role, project: None, credential, order };
+    std::sync::Arc::make_mut(&mut state.access).users.insert("anna".parse().unwrap(), user);
     state.plans.values_mut().for_each(|plan| plan.phase = Phase::Done);
     text(&metrics, &state)
 }

@@ -12,6 +12,7 @@ type Rule = (&'static str, Millis);
 
 const NO_LEADER: Rule = ("HaNoLeader", Millis::secs(15));
 const CERTIFICATE: Rule = ("HaCertificateExpiring", Millis(0));
+const USER: Rule = ("HaUserExpiring", Millis(0));
 const MEMBER_DOWN: Rule = ("HaMemberDown", Millis::secs(60));
 const DISARMED: Rule = ("HaDisarmed", Millis::secs(3600));
 const STUCK: Rule = ("HaFailoverStuck", Millis::secs(60));
@@ -42,6 +43,13 @@ pub(super) fn of_member(me: MemberId, is_leaderless: bool, certificates: &[Valid
         }
     }
     found
+}
+
+/// What the leader reports of users.
+pub(super) fn of_users(state: &ClusterState, now: Wall) -> impl Iterator<Item = ((Rule, String), String)> {
+    crate::api::expiring_users(state, now).map(|it| {
+        ((USER, it.about.clone()), format!("{}: {}; {}", it.about, it.what, it.next.unwrap_or_default()))
+    })
 }
 
 /// What the leader reports.
@@ -202,6 +210,7 @@ mod tests {
         for (name, lasting) in [
             NO_LEADER,
             CERTIFICATE,
+            USER,
             MEMBER_DOWN,
             DISARMED,
             STUCK,

@@ -19,6 +19,7 @@ use supervisor::executor::Executor;
 use supervisor::init::{self, Addresses};
 use supervisor::metrics::Metrics;
 use supervisor::outside::Devices;
+use supervisor::renewal::Certificates;
 use supervisor::runtime::Question;
 use supervisor::seal::Seal;
 use supervisor::tenants::Tenants;
@@ -120,6 +121,7 @@ impl Daemon {
             seal: seal.clone(),
             metrics: Metrics::new(&config.cluster.name, config.me()).unwrap(),
             tokens: Arc::new(Tokens::open(home.tokens()).unwrap()),
+            certificates: Arc::new(Certificates::new(&home, config.me(), credentials.clone()).unwrap()),
             tenants: Arc::new(Tenants::new(Clouds::new(seal.clone()))),
             config: Arc::clone(&config),
             kept: Arc::default(),
@@ -130,7 +132,7 @@ impl Daemon {
         let router = api::router(state);
         let serving = tokio::spawn(api::serve(
             listener,
-            Some(credentials.api_server().unwrap()),
+            Some(credentials.api_server(store.clone()).unwrap()),
             config.api,
             router,
             stopped.clone(),

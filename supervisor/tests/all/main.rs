@@ -18,6 +18,7 @@ mod real {
     mod firmware;
     mod probes;
     mod recovery;
+    mod renewal;
 }
 
 #[path = "../../../openstack/tests/support/own_address.rs"]

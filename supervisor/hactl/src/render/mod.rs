@@ -15,6 +15,7 @@ mod orders;
 mod replay;
 mod status;
 mod stock;
+mod users;
 
 pub(crate) use beforehand::{coverage, losing, policy_lint, policy_plan};
 pub(crate) use detail::{
@@ -31,6 +32,7 @@ pub(crate) use orders::{comparison, orders};
 pub(crate) use replay::{Replayed, replayed};
 pub(crate) use status::{stale_notice, status};
 pub(crate) use stock::{providers, spares};
+pub(crate) use users::users;
 
 use jiff::tz::TimeZone;
 use layout::table;

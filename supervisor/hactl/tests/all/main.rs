@@ -21,5 +21,6 @@ mod real {
     mod policy;
     mod stock;
     mod tenants;
+    mod users;
     mod verbs;
 }

@@ -60,7 +60,7 @@ impl Forward {
             StatusCode::UNAUTHORIZED => Err(Problem::new(
                 Code::NotAllowed,
                 "this member accepts your session, but the leader does not; nothing was changed",
-                "copy the token's entry to every member's tokens.toml, and check that all members run this release",
+                "use a token from `hactl user add`, and check that all members run this release",
             )),
             status => {
                 let kept = [header::CONTENT_TYPE, header::CACHE_CONTROL, crate::api::CONSOLE_HOW];
@@ -78,7 +78,7 @@ pub(super) async fn in_session(
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let (seal, now) = (&forward.state.seal, clock::wall());
+    let (seal, now) = (&Session::seal(&forward.state), clock::wall());
     let (mut head, body) = request.into_parts();
     let sealed = session::sealed_in(&head.headers).ok_or_else(Session::over)?;
     let session = Session::open(seal, sealed, now).ok_or_else(Session::over)?;

@@ -11,7 +11,7 @@ pub(super) mod sign_in;
 
 use super::{ApiState, Problem, limit_time, origin};
 use crate::config::Home;
-use crate::tls::{self, TlsError};
+use crate::tls::{self, Credentials, TlsError};
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::HeaderValue;
@@ -35,6 +35,7 @@ pub enum WebError {
 /// What the console's listener serves, and with which certificate. `api` is the API's router.
 pub(crate) fn console(
     home: &Home,
+    credentials: &Credentials,
     state: ApiState,
     api: Router,
 ) -> Result<(Arc<rustls::ServerConfig>, Router), WebError> {
@@ -49,7 +50,7 @@ pub(crate) fn console(
         .merge(page::router())
         .fallback_service(api.layer(middleware::from_fn_with_state(forward, forward::in_session)))
         .layer(middleware::map_response(guarded));
-    Ok((tls::console_server(home).map_err(WebError::Tls)?, router))
+    Ok((credentials.console_server(home).map_err(WebError::Tls)?, router))
 }
 
 async fn same_origin(request: Request, next: Next) -> Result<Response, Problem> {

@@ -4,7 +4,7 @@
 //! holder is; the proof is looked up for each request.
 
 use crate::api::proof::Proof;
-use crate::api::{Code, Problem};
+use crate::api::{ApiState, Code, Problem};
 use crate::seal::{Seal, Secret};
 use axum::http::{HeaderMap, HeaderValue, header};
 use policies::{Millis, Sealed, Wall};
@@ -32,6 +32,11 @@ pub(in crate::api) struct Session {
 impl Session {
     /// Of `Authorization`, in which the console's listener hands a session to the API, here or at the leader.
     pub(in crate::api) const SCHEME: &str = "Session";
+
+    /// What sessions are sealed with at this moment. It changes when a member is removed.
+    pub(in crate::api) fn seal(state: &ApiState) -> Seal {
+        state.store.read(|committed| state.seal.salted(&committed.access.session_salt))
+    }
 
     pub(super) fn begin(proof: Proof, now: Wall) -> Session {
         Session { proof, began: now, used: now }

@@ -31,7 +31,7 @@ const USER_CHARS_MAX: usize = 255;
 pub(in crate::api) struct Me {
     /// The name that goes into the event log.
     name: String,
-    /// `reader` or `operator`.
+    /// `reader`, `operator` or `admin`.
     #[schema(value_type = String)]
     role: Role,
     /// The project that the caller is limited to; `null` for the whole cluster.
@@ -114,7 +114,8 @@ pub(in crate::api) async fn welcome(
     State(state): State<ApiState>,
     headers: HeaderMap,
 ) -> Result<Json<Welcome>, Problem> {
-    let session = session::sealed_in(&headers).and_then(|it| Session::open(&state.seal, it, clock::wall()));
+    let session =
+        session::sealed_in(&headers).and_then(|it| Session::open(&Session::seal(&state), it, clock::wall()));
     let me = match session {
         None => None,
         Some(session) => match session.proof.caller(&state).await {
@@ -137,7 +138,7 @@ pub(in crate::api) async fn welcome(
 pub(in crate::api) enum SignIn {
     /// From a link of `hactl console`.
     Code(String),
-    /// From `ha-supervisord token create`.
+    /// From `hactl user add --token`.
     Token(String),
     Keystone(CloudLogin),
 }
@@ -182,7 +183,7 @@ pub(in crate::api) async fn sign_in(
         tracing::warn!(%from, by, ?user, why = problem.error, "web console sign-in failed");
     })?;
     state.kept.door().succeeded(&sources);
-    let cookie = Session::begin(proof, clock::wall()).cookie(&state.seal)?;
+    let cookie = Session::begin(proof, clock::wall()).cookie(&Session::seal(&state))?;
     tracing::info!(%from, by, who = caller.name, "signed in to the web console");
     Ok(([(header::SET_COOKIE, cookie)], Json(Me::of(&state, caller))))
 }
@@ -201,10 +202,13 @@ async fn identify(state: &ApiState, asked: SignIn) -> Result<(Proof, Caller), Pr
     };
     match (proof.caller(state).await, &proof) {
         (Ok(caller), _) => Ok((proof, caller)),
-        (Err(_), Proof::Token(_)) => {
-            Err(refused("this member does not know that token", "check it, or ask an operator for a new one"))
+        (Err(_), Proof::Token(_)) => Err(refused(
+            "that token is unknown, expired or revoked",
+            "check it, or ask an admin for a new one",
+        )),
+        (Err(problem), Proof::Certificate(_) | Proof::Fingerprint(_) | Proof::Keystone { .. }) => {
+            Err(problem)
         }
-        (Err(problem), Proof::Certificate(_) | Proof::Keystone { .. }) => Err(problem),
     }
 }
 

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::sync::mpsc;
 
-const TEN_YEARS: i64 = 3652;
+pub(super) const TEN_YEARS: i64 = 3652;
 
 /// Runs a shell script in which `ha` is the program and `.` the directory.
 pub(super) async fn sh(dir: &Path, script: &str) -> Result<String, String> {
@@ -25,7 +25,7 @@ pub(super) async fn sh(dir: &Path, script: &str) -> Result<String, String> {
     if output.status.success() { Ok(said) } else { Err(said) }
 }
 
-fn member_aged(days: i64) -> TempDir {
+pub(super) fn member_aged(days: i64) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     let made = Timestamp::now() - (days * 24).hours();
     supervisor::init::init(&Home::new(dir.path()), MemberId(1), "prod", addresses(), made).unwrap();
@@ -106,6 +106,7 @@ async fn a_test_notice_shows_how_the_webhook_answers_and_never_its_url() {
 #[tokio::test]
 async fn a_member_with_expired_certificates_runs_and_says_so_until_the_webhook_takes_it() {
     let dir = member_aged(TEN_YEARS + 5);
+    std::fs::remove_file(dir.path().join("ca.key")).unwrap();
     let mut bodies = receiver(dir.path(), &[503, 200]).await;
     let mut member = Command::new(env!("CARGO_BIN_EXE_ha-supervisord"));
     member.args(["run", "--dir"]).arg(dir.path()).stderr(Stdio::piped()).kill_on_drop(true);

@@ -11,13 +11,13 @@ use supervisor::config::Home;
 use supervisor::init;
 use tokio::process::{Child, Command};
 
-fn start(home: &Home) -> (Child, Client) {
+pub(super) fn start(home: &Home) -> (Child, Client) {
     let mut member = Command::new(env!("CARGO_BIN_EXE_ha-supervisord"));
     member.args(["run", "--dir"]).arg(home.dir()).stderr(Stdio::null()).kill_on_drop(true);
     (member.spawn().unwrap(), Client::open(&home.hactl(), PATIENCE).unwrap())
 }
 
-async fn post(client: &Client, path: &str, body: Value) -> Value {
+pub(super) async fn post(client: &Client, path: &str, body: Value) -> Value {
     client.order(Method::POST, path, &body).await.unwrap()
 }
 

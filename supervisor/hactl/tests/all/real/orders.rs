@@ -7,11 +7,11 @@ use policies::{Command, LeaderEpoch, Level, Proposal, Step, Wall};
 const INVENTORY: &str = "[[node]]\nname = \"n1\"\n[[node]]\nname = \"s1\"\n\
                          [[instance]]\nname = \"web\"\nnode = \"n1\"\nlabels = { note = \"\\u001b[2J\" }\n";
 
-async fn propose(daemon: &Daemon, command: Command) {
+pub(super) async fn propose(daemon: &Daemon, command: Command) {
     daemon.store.propose(Proposal { at: Wall(1), by: "test".into(), command }).await.unwrap().1.unwrap();
 }
 
-async fn raise(daemon: &Daemon) {
+pub(super) async fn raise(daemon: &Daemon) {
     propose(daemon, Command::Lead { leader: LeaderEpoch(0), step: Step::Raise { level: Level::NEWEST } })
         .await;
 }

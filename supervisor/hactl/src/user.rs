@@ -1,0 +1,111 @@
+//! `hactl user`. A user's key is made here and sent nowhere.
+
+use crate::args::{UserAdd, UserVerb};
+use crate::inventory::with_upgrade_hint;
+use crate::output::say;
+use crate::render;
+use crate::run::{Done, Failure, Session, segment};
+use crate::wait::Told;
+use policies::causes;
+use reqwest::Method;
+use serde::Serialize;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::process::ExitCode;
+use supervisor::api::answers::{Committed, Members};
+use supervisor::api::{Code, NewUser, Problem, Revoking, UserAdded, UserLine, UserRights};
+use supervisor::client::ClientError;
+use supervisor::files::{self, Access};
+use supervisor::init::{Context, context_text};
+use supervisor::pki::{self, Issued};
+
+impl Session {
+    pub(crate) async fn user(&self, verb: UserVerb) -> Done {
+        match verb {
+            UserVerb::List => {
+                self.print(&self.users().await?, |list| render::users(list, &self.printer.screen()))
+            }
+            UserVerb::Add(add) => self.add_user(add).await,
+            UserVerb::Set { name, role, until, no_expiry } => {
+                let old = self.users().await?.into_iter().find(|it| it.name == name.as_str());
+                let Some(UserLine { role: Some(old_role), until: old_until, .. }) = old else {
+                    return Err(ClientError::Refused(Problem::not_there(
+                        &format!("user {name}"),
+                        "user list",
+                    ))
+                    .into());
+                };
+                let until = until.or(old_until).filter(|_| !no_expiry);
+                let rights = UserRights { role: role.map_or(old_role, Into::into), until };
+                self.change_user(Method::PUT, &format!("/v1/users/{name}"), &rights).await?;
+                self.tell_end("its access ends", until)
+            }
+            UserVerb::Remove { name } => {
+                self.change_user(Method::DELETE, &format!("/v1/users/{}", segment(&name)), &()).await
+            }
+            UserVerb::Revoke { name, yes } => {
+                self.confirm_name(&name, yes, "No certificate or token with this name will ever work again")?;
+                self.change_user(Method::POST, "/v1/revocations", &Revoking { name }).await
+            }
+        }
+    }
+
+    async fn users(&self) -> Result<Vec<UserLine>, Failure> {
+        self.client.get("/v1/users").await.map_err(with_upgrade_hint)
+    }
+
+    async fn change_user(&self, method: Method, path: &str, body: &impl Serialize) -> Done {
+        let committed: Committed = self.client.order(method, path, body).await.map_err(with_upgrade_hint)?;
+        self.print(&committed, render::committed)
+    }
+
+    async fn add_user(&self, UserAdd { name, role, project, until, token, out }: UserAdd) -> Done {
+        let dir = (!token).then(|| out.unwrap_or_else(|| name.as_str().into()));
+        let mut new = NewUser { name, role: role.into(), project, until, certificate: None };
+        // First, so that no user is added whose key could not be written.
+        if let Some(dir) = &dir {
+            let own = pki::make_user(&new.name).map_err(|error| Failure::Local(causes(&error)))?;
+            self.write_context(dir, &own).await?;
+            new.certificate = Some(own.cert);
+        }
+        let added = self.client.order::<UserAdded>(Method::POST, "/v1/users", &new).await;
+        if let (Err(error), Some(dir)) = (&added, &dir)
+            && !matches!(error, ClientError::Refused(Problem { code: Code::OutcomeUnknown, .. }))
+        {
+            std::fs::remove_dir_all(dir).map_err(|error| Failure::local("remove the unused key", &error))?;
+        }
+        let added = added.map_err(with_upgrade_hint)?;
+        match (&added.token, &dir) {
+            (Some(token), _) if self.printer.is_for_people() => {
+                let events = added.committed.events.iter().map(|event| event.text.clone());
+                Told::default().tell(events.chain(["the token is shown only once".to_owned()]).collect())?;
+                say(&format!("{token}\n"))?
+            }
+            (_, dir) => self.print(&added, |added| {
+                let dir = dir.as_deref().unwrap_or(Path::new(".")).display();
+                let next = format!("Give {dir}/ to the user; it contains a key. To use it:\n  export HACTL_CONFIG={dir}/hactl.toml\n");
+                render::committed(&added.committed) + &next
+            })?,
+        };
+        self.tell_end("its access ends", until).map(|_| ExitCode::SUCCESS)
+    }
+
+    async fn write_context(&self, dir: &Path, own: &Issued) -> Result<(), Failure> {
+        let Members { members, .. } = self.client.get("/v1/members").await?;
+        let endpoints = members.iter().map(|member| format!("https://{}", member.api)).collect();
+        let context = context_text(&Context::with_certificate("user", endpoints));
+        let context = context.map_err(|error| Failure::Local(causes(&error)))?;
+        let failed = |error: files::FileError| Failure::Local(causes(&error));
+        let ca = files::read_text(self.ca()).map_err(failed)?;
+        std::fs::DirBuilder::new().mode(0o700).create(dir).map_err(|error| {
+            Failure::Usage(format!(
+                "cannot create {}: {error}; choose a new directory with --out",
+                dir.display()
+            ))
+        })?;
+        [("user.key", &*own.key), ("user.pem", &own.cert), ("ca.pem", &ca), ("hactl.toml", &context)]
+            .into_iter()
+            .try_for_each(|(file, text)| files::create(&dir.join(file), text.as_bytes(), Access::Private))
+            .map_err(failed)
+    }
+}

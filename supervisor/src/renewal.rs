@@ -1,0 +1,164 @@
+//! Renews a member's certificates before they end, and knows when those of all members do.
+//!
+//! Keys never change, so old and new certificates work together. The CA's key stays where it is: the member that has it signs
+//! for the others.
+
+use crate::api::answers::Members;
+use crate::api::{ApiState, Renewed};
+use crate::client::{Client, ClientError};
+use crate::clock;
+use crate::config::{Config, Home};
+use crate::expiry::Validity;
+use crate::files::{self, Access, FileError};
+use crate::init::Context;
+use crate::pki::{self, Issued, PkiError};
+use crate::tls::{self, Credentials, TlsError};
+use jiff::Timestamp;
+use policies::{MemberId, Millis, causes};
+use reqwest::Method;
+use rustls::pki_types::CertificateDer;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Time enough to hand the new ca.pem to every client.
+const RENEW_BEFORE: Millis = Millis(365 * 86_400_000);
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+/// For each other member.
+const PATIENCE: Duration = Duration::from_secs(2);
+const ROUTE: &str = "/v1/certificates";
+
+#[derive(Debug, thiserror::Error)]
+pub enum RenewalError {
+    #[error("no member could renew the certificates; copy ca.key into this member's directory ({})", .0.join("; "))]
+    NoSigner(Vec<String>),
+    #[error("cannot ask this member for the others; start it, or copy ca.key into its directory")]
+    Members(#[source] Box<ClientError>),
+    #[error(transparent)]
+    Pki(#[from] PkiError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
+/// A running member's certificates, and the dates of the others' as they were last heard.
+pub struct Certificates {
+    home: Home,
+    credentials: Credentials,
+    dates: Mutex<BTreeMap<MemberId, Vec<Validity>>>,
+}
+
+impl Certificates {
+    pub fn new(home: &Home, me: MemberId, credentials: Credentials) -> Result<Self, TlsError> {
+        let dates = Mutex::new([(me, Validity::of_member(home)?.into())].into());
+        Ok(Certificates { home: home.clone(), credentials, dates })
+    }
+
+    pub(crate) fn of(&self, member: MemberId) -> Vec<Validity> {
+        self.dates().get(&member).cloned().unwrap_or_default()
+    }
+
+    /// Renews somebody's certificate; `None` without the CA's key.
+    pub(crate) fn sign(&self, old: &CertificateDer<'_>) -> Result<Option<Renewed>, RenewalError> {
+        Issued::ca_in(&self.home)?.map(|ca| sign(&self.home, &ca, old)).transpose()
+    }
+
+    fn dates(&self) -> MutexGuard<'_, BTreeMap<MemberId, Vec<Validity>>> {
+        self.dates.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn sign(home: &Home, ca: &Issued, old: &CertificateDer<'_>) -> Result<Renewed, RenewalError> {
+    let renew = |old: &CertificateDer<'_>| pki::renew(ca, old, Timestamp::now());
+    Ok(Renewed { certificate: renew(old)?, ca: renew(&tls::read_cert(&home.ca_cert())?)? })
+}
+
+/// Runs until it is dropped.
+pub(crate) async fn tend(member: ApiState) {
+    let mut told = None;
+    loop {
+        let others =
+            Vec::from_iter(member.store.members().into_iter().filter(|it| it.id != member.store.me()));
+        let apis = Vec::from_iter(others.iter().map(|it| it.api.clone()));
+        let error = look(&member, &apis).await.err().map(|error| causes(&error));
+        if let Some(error) = error.as_ref().filter(|_| error != told) {
+            tracing::warn!(error, "cannot renew this member's certificates yet");
+        }
+        told = error;
+        for other in others {
+            let dates = async { client(&member.certificates.home, &other.api)?.get_once(ROUTE).await };
+            match dates.await {
+                Ok(dates) => drop(member.certificates.dates().insert(other.id, dates)),
+                // That it is down, or runs the first release, is reported elsewhere.
+                Err(error) => {
+                    tracing::debug!(member = %other.id, %error, "cannot read a member's certificate dates");
+                }
+            }
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}
+
+async fn look(member: &ApiState, others: &[String]) -> Result<(), RenewalError> {
+    let Certificates { home, credentials, .. } = &*member.certificates;
+    let is_due = Validity::of_member(home)?.iter().any(|it| it.until.since(clock::system()) < RENEW_BEFORE);
+    let renewed = if is_due { renew(home, others).await } else { Ok(()) };
+    // `ha-supervisord renew` may have changed the files too.
+    credentials.reload(home)?;
+    let dates = Vec::from(Validity::of_member(home)?);
+    member.metrics.health.certificates(&dates);
+    if member.certificates.dates().insert(member.store.me(), dates.clone()) != Some(dates) {
+        tracing::info!("using renewed certificates; copy ca.pem to Prometheus and other clients");
+    }
+    renewed
+}
+
+/// Renews the certificates of a member that may be running, whether they are due or not.
+pub async fn renew_by_hand(home: &Home, config: &Config) -> Result<(), RenewalError> {
+    if home.ca_key().exists() {
+        return renew(home, &[]).await;
+    }
+    let members = async { client(home, &config.member.api_addr)?.get_once("/v1/members").await };
+    let Members { members, .. } = members.await.map_err(|error| RenewalError::Members(error.into()))?;
+    renew(home, &Vec::from_iter(members.into_iter().map(|it| it.api))).await
+}
+
+async fn renew(home: &Home, others: &[String]) -> Result<(), RenewalError> {
+    let renewed = match Issued::ca_in(home)? {
+        Some(ca) => {
+            if home.admin_cert().exists() {
+                let admin = sign(home, &ca, &tls::read_cert(&home.admin_cert())?)?;
+                install(&home.admin_cert(), &admin.certificate)?;
+            }
+            sign(home, &ca, &tls::read_cert(&home.member_cert())?)?
+        }
+        None => ask(home, others).await?,
+    };
+    install(&home.member_cert(), &renewed.certificate)?;
+    install(&home.ca_cert(), &renewed.ca)
+}
+
+async fn ask(home: &Home, others: &[String]) -> Result<Renewed, RenewalError> {
+    let mut answers = vec![];
+    for api in others {
+        match async { client(home, api)?.order(Method::POST, ROUTE, &()).await }.await {
+            Ok(renewed) => return Ok(renewed),
+            Err(error) => answers.push(format!("{api}: {error}")),
+        }
+    }
+    Err(RenewalError::NoSigner(answers))
+}
+
+/// Keeps the old one if the signer's clock is so far behind that the new one would end sooner.
+fn install(path: &Path, new: &str) -> Result<(), RenewalError> {
+    if pki::is_renewal(&tls::read_cert(path)?, new)? {
+        files::replace(path, new.as_bytes(), Access::Public)?;
+    }
+    Ok(())
+}
+
+fn client(home: &Home, api: &str) -> Result<Client, ClientError> {
+    Client::of(&Context::with_certificate("member", vec![format!("https://{api}")]), &home.hactl(), PATIENCE)
+}
