@@ -161,6 +161,12 @@ groups:
         annotations:
           summary: "The access of user {{ $labels.user }} expires within 7 days."
           action: "Run `hactl user set {{ $labels.user }} --until TIME`, or remove the user."
+      - alert: HaBackupFailed
+        expr: max(ha_backups_failed) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The last scheduled backup of an instance failed."
+          action: "`hactl status` names the instance, and `hactl instance show` the reason."
       - alert: HaWebhookFailing
         expr: max by (instance) (increase(ha_webhook_notices_total{result="lost"}[1h])) > 0
         labels: {severity: warning}

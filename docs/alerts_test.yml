@@ -278,6 +278,18 @@ tests:
             exp_annotations:
               summary: "The access of user ci expires within 7 days."
               action: "Run `hactl user set ci --until TIME`, or remove the user."
+  - interval: 1m
+    input_series:
+      - {series: 'ha_backups_failed{instance="m1"}', values: '0 0 1 1'}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: HaBackupFailed, exp_alerts: []}
+      - eval_time: 3m
+        alertname: HaBackupFailed
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations:
+              summary: "The last scheduled backup of an instance failed."
+              action: "`hactl status` names the instance, and `hactl instance show` the reason."
   # The first lost notice counts.
   - interval: 1m
     input_series:

@@ -26,6 +26,41 @@ impl InstanceRecord {
 }
 
 impl ClusterState {
+    /// The instances to back up now, each with its policy, longest overdue first. Half of the places stay free for operators.
+    ///
+    /// A backup that failed is not repeated before its time: each repetition would push out an older backup of the other volumes.
+    pub fn backups_due(&self, now: Wall) -> Vec<(InstanceId, PolicyId)> {
+        let last = |record: &InstanceRecord| record.backups.last().map(|backup| backup.order.at);
+        let is_due = |(record, every): &(&InstanceRecord, Millis)| {
+            last(record).is_none_or(|at| now.since(at) >= *every)
+                && record.backing_up().is_none()
+                && self.plan_of_instance(&record.instance.name).or(self.plan_of_node(&record.node)).is_none()
+        };
+        let mut due = Vec::from_iter(self.scheduled().filter(is_due).map(|(record, _)| record));
+        due.sort_by_key(|record| last(record));
+        let running = self.instances.restless().filter(|record| record.backing_up().is_some()).count() as u64;
+        let room =
+            if self.unverified().is_some() { 0 } else { (BACKUPS_IN_FLIGHT_MAX / 2).saturating_sub(running) };
+        (0..room).zip(due).map(|(_, record)| (record.instance.name.clone(), record.policy.clone())).collect()
+    }
+
+    /// The instances with a schedule whose last finished backup lacks a volume.
+    pub fn backups_failed(&self) -> impl Iterator<Item = (&InstanceId, &Backup)> {
+        self.scheduled().filter_map(|(record, _)| {
+            let last = record.backups.iter().rfind(|backup| backup.is_over())?;
+            (last.kept() < last.actions.len()).then_some((&record.instance.name, last))
+        })
+    }
+
+    /// The instances with volumes whose policy schedules backups, and how often.
+    fn scheduled(&self) -> impl Iterator<Item = (&InstanceRecord, Millis)> {
+        let is_used = self.policies.values().any(|it| it.policy.backups.every.is_some());
+        let instances = is_used.then(|| self.instances.values()).into_iter().flatten();
+        instances
+            .filter(|record| !record.instance.volumes.is_empty())
+            .filter_map(|record| Some((record, self.policies.get(&record.policy)?.policy.backups.every?)))
+    }
+
     /// Takes the order, or refuses it at once: where a failover acts, and where the policy keeps no backups.
     pub(crate) fn back_up(
         &mut self,

@@ -285,6 +285,7 @@ pub const KEYS: &[Key] = &[
          the device deletes older ones once a new one exists; `0` (default): backups are disabled",
     ),
     key("backups.deadline", Kind::Time, "timeout for the backup of one volume; unset: `2m`"),
+    optional("backups.every", Kind::Time, "time between two backups of an instance; unset: only on request"),
 ];
 
 pub(crate) fn find(name: &str) -> Option<&'static Key> {

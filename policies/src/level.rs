@@ -56,7 +56,8 @@ impl Command {
 impl Policy {
     fn needs(&self) -> Level {
         let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
-        if drills || self.detection.suspect_after < GAP_MIN { Level::PROOFS } else { Level::FIRST }
+        let is_scheduled = drills || self.backups.every.is_some();
+        if is_scheduled || self.detection.suspect_after < GAP_MIN { Level::PROOFS } else { Level::FIRST }
     }
 }
 

@@ -286,11 +286,14 @@ pub struct Backups {
     /// How long one volume may take. Lower: slow storage keeps nothing. Higher: storage that hangs is told of later, and the
     /// next backup of that instance can be ordered later. A failover waits for neither.
     pub deadline: Millis,
+    /// The time from one backup of an instance to the next. Absent: only on request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every: Option<Millis>,
 }
 
 impl Default for Backups {
     fn default() -> Self {
-        Backups { kept: 0, deadline: Millis::secs(2 * 60) }
+        Backups { kept: 0, deadline: Millis::secs(2 * 60), every: None }
     }
 }
 
@@ -467,6 +470,11 @@ impl Policy {
             (number(SNAPSHOTS_KEPT_MAX), count("takeover.snapshots_kept", self.takeover.snapshots_kept)),
             (number(SNAPSHOTS_KEPT_MAX), count("backups.kept", self.backups.kept)),
             (millis("backups.deadline", self.backups.deadline), time(Millis::secs(1))),
+            (millis("backups.every", self.backups.every.unwrap_or_else(a_week)), time(Millis::secs(60))),
+            (
+                count("backups.kept", self.backups.kept),
+                ("1 if backups.every is set".to_owned(), self.backups.every.is_some().into()),
+            ),
             (time(Millis::secs(3_600)), millis("backups.deadline", self.backups.deadline)),
             (millis("takeover.shutdown_deadline", self.takeover.shutdown_deadline), time(Millis::secs(1))),
             (
@@ -650,6 +658,7 @@ mod tests {
         policy.acting.windows = vec!["Mon 08:00-18:00".parse().unwrap()];
         policy.acting.outside = Some(Mode::Shadow);
         policy.backups.kept = 3;
+        policy.backups.every = Some(a_week());
         policy.applies = Applies {
             tenants: ["acme".parse().unwrap()].into(),
             labels: [("tier".to_owned(), "gold".to_owned())].into(),
@@ -683,6 +692,8 @@ mod tests {
             (&[("takeover.snapshots_kept", "0")], "takeover.snapshots_kept = 0 must be at least 1"),
             (&[("takeover.snapshots_kept", "101")], "takeover.snapshots_kept = 101 must be at most 100"),
             (&[("backups.kept", "101")], "backups.kept = 101 must be at most 100"),
+            (&[("backups.every", "1d")], "backups.kept = 0 must be at least 1 if backups.every is set"),
+            (&[("backups.every", "59s"), ("backups.kept", "1")], "backups.every = 59s must be at least 1m"),
             (&[("backups.deadline", "999ms")], "backups.deadline = 999ms must be at least 1s"),
         ] {
             assert_eq!(with(changes), Err(why.to_owned()));

@@ -88,6 +88,12 @@ impl NodeView {
         members.iter().map(|(fault, members)| format!("probe from {}: {fault}", members.join(", "))).collect()
     }
 
+    /// The newest epoch in its heartbeats, if any member hears it.
+    pub fn heard(&self) -> Option<Epoch> {
+        let epoch = |sight: &Sight| if let Sight::Alive { epoch, .. } = sight { Some(*epoch) } else { None };
+        self.sights.values().filter_map(epoch).max()
+    }
+
     /// True if some member hears it wait as a hot spare.
     pub fn waits_hot(&self) -> bool {
         self.sights.values().any(Sight::waits_hot)

@@ -119,6 +119,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let mut notices = JoinSet::new();
     notices.spawn(crate::concerns::tend(store.clone()).map(Ok));
     notices.spawn(notices::run(home.clone(), state.clone()));
+    notices.spawn(crate::instance_backups::tend(store.clone()).map(Ok));
     notices.spawn(renewal::tend(state.clone()).map(Ok));
     let lock = api::WriteLock::default();
     let joins = api::reply_to_joins(state.clone(), lock.clone(), joins);

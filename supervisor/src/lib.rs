@@ -25,6 +25,7 @@ pub mod guid;
 pub mod ingest;
 pub mod init;
 pub mod inspect;
+mod instance_backups;
 pub mod metrics;
 pub mod notices;
 pub mod notify;

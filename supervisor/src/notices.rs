@@ -87,7 +87,7 @@ async fn watch(member: &ApiState, queue: &mpsc::Sender<Notice>) -> Result<(), Jo
                     Instant::now() + PAUSE_PER_NODE * u32::try_from(view.nodes.len()).unwrap_or(u32::MAX);
                 let state = store.read(Clone::clone);
                 let mut found = problems::of_cluster(&state, &view, &members, &uncovered);
-                found.extend(problems::of_users(&state, clock::wall()));
+                found.extend(problems::of_status(&state, clock::wall()));
                 changes.extend(cluster.changes(found, now));
             }
         } else {

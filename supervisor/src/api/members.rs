@@ -96,10 +96,9 @@ pub(super) fn admit(state: &ApiState, caller: Caller, request: &Request) -> Resu
 fn unheard(facts: Facts<'_>) -> BTreeMap<MemberId, Vec<&NodeId>> {
     let mut unheard: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in expected_agents(facts.state) {
-        let sights = || facts.view.nodes.get(node).into_iter().flat_map(|it| &it.sights);
-        if sights().any(|(_, sight)| matches!(sight, Sight::Alive { .. })) {
+        if let Some(seen) = facts.view.nodes.get(node).filter(|it| it.heard().is_some()) {
             for (member, _) in
-                sights().filter(|(_, sight)| matches!(sight, Sight::Silent { never: true, .. }))
+                seen.sights.iter().filter(|(_, sight)| matches!(sight, Sight::Silent { never: true, .. }))
             {
                 unheard.entry(*member).or_default().push(node);
             }

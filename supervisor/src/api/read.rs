@@ -129,6 +129,7 @@ pub(super) async fn status(
             .into_iter()
             .chain(coverage.iter().flat_map(super::overview::last_resorts))
             .chain(super::verify::attention(facts))
+            .chain(crate::instance_backups::attention(facts.state))
             .chain(members::attention(&state, facts))
             .collect(),
         overview: Some(facts.overview(coverage.as_ref(), last_event_at)),

@@ -9,7 +9,7 @@ use super::{ApiState, Code, Problem};
 use crate::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use policies::{Check, Command, Epoch, Finding, NodeId, NodeRecord, NodeState, Power, Sight, first_of};
+use policies::{Check, Command, Epoch, Finding, NodeId, NodeRecord, NodeState, Power, first_of};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -34,10 +34,8 @@ pub struct Adopting {
     pub reason: String,
 }
 
-/// The epoch in the node's heartbeats, if any member hears it.
 fn heard(facts: Facts<'_>, node: &NodeId) -> Option<Epoch> {
-    let sights = facts.view.nodes.get(node)?.sights.values();
-    sights.filter_map(|sight| if let Sight::Alive { epoch, .. } = sight { Some(*epoch) } else { None }).max()
+    facts.view.nodes.get(node)?.heard()
 }
 
 /// What is wrong, and the next step.
@@ -165,6 +163,7 @@ pub(super) async fn adopt(
 mod tests {
     use super::*;
     use crate::story::{calm, name};
+    use policies::Sight;
     use policies::{Millis, NodeView, View, Wall};
 
     #[test]

@@ -69,6 +69,8 @@ pub(super) fn describe(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsErro
         let trigger = if plan.decision.cause == Cause::Ordered { "operator" } else { "failure" };
         began.with_label_values(&[plan.decision.from.as_str(), trigger]).set(timestamp(plan.at));
     }
+    let help = "Instances with `backups.every` whose last backup failed.";
+    add(r, IntGauge::new("ha_backups_failed", help))?.set(state.backups_failed().map(|_| 1).sum());
     let help = "When a user's access ends; absent if it never does, or was granted for less than 30 days.";
     let expiry = gauges(r, "ha_user_expiry_timestamp_seconds", help, &["user"])?;
     for (name, user) in &state.access.users {

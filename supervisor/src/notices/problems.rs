@@ -1,6 +1,7 @@
 //! The problems that need a person: the most urgent rules of docs/alerts.yml, for sites without Prometheus.
 
 use super::{Notice, Status};
+use crate::api::answers::Attention;
 use crate::expiry::Validity;
 use crate::metrics::health::{expected_agents, is_silent, is_up};
 use crate::metrics::word;
@@ -13,6 +14,7 @@ type Rule = (&'static str, Millis);
 const NO_LEADER: Rule = ("HaNoLeader", Millis::secs(15));
 const CERTIFICATE: Rule = ("HaCertificateExpiring", Millis(0));
 const USER: Rule = ("HaUserExpiring", Millis(0));
+const BACKUP: Rule = ("HaBackupFailed", Millis(0));
 const MEMBER_DOWN: Rule = ("HaMemberDown", Millis::secs(60));
 const DISARMED: Rule = ("HaDisarmed", Millis::secs(3600));
 const STUCK: Rule = ("HaFailoverStuck", Millis::secs(60));
@@ -45,11 +47,15 @@ pub(super) fn of_member(me: MemberId, is_leaderless: bool, certificates: &[Valid
     found
 }
 
-/// What the leader reports of users.
-pub(super) fn of_users(state: &ClusterState, now: Wall) -> impl Iterator<Item = ((Rule, String), String)> {
-    crate::api::expiring_users(state, now).map(|it| {
-        ((USER, it.about.clone()), format!("{}: {}; {}", it.about, it.what, it.next.unwrap_or_default()))
-    })
+/// What the leader reports in the words of the status.
+pub(super) fn of_status(state: &ClusterState, now: Wall) -> Found {
+    let users = crate::api::expiring_users(state, now).map(|it| (USER, it));
+    let backups = crate::instance_backups::attention(state).map(|it| (BACKUP, it));
+    let found = |(rule, Attention { about, what, next }): (Rule, Attention)| {
+        let text = format!("{about}: {what}; {}", next.unwrap_or_default());
+        ((rule, about), text)
+    };
+    users.chain(backups).map(found).collect()
 }
 
 /// What the leader reports.
@@ -211,6 +217,7 @@ mod tests {
             NO_LEADER,
             CERTIFICATE,
             USER,
+            BACKUP,
             MEMBER_DOWN,
             DISARMED,
             STUCK,
