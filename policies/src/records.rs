@@ -123,6 +123,18 @@ impl<K: Ord + Clone, V: Record> Records<K, V> {
         inner.all.values_mut().map(Arc::make_mut)
     }
 
+    /// Drops its own copy of each record that `other` has too. Nothing changes but the memory used.
+    pub(crate) fn share(&mut self, other: &Self)
+    where
+        V: Eq,
+    {
+        for (key, own) in &mut Arc::make_mut(&mut self.0).all {
+            if let Some(same) = other.0.all.get(key).filter(|theirs| *theirs == own) {
+                *own = Arc::clone(same);
+            }
+        }
+    }
+
     fn touch(&mut self, key: &K) -> &mut BTreeMap<K, Arc<V>> {
         let inner = Arc::make_mut(&mut self.0);
         if inner.touched.insert(key.clone()) {
@@ -237,6 +249,17 @@ mod tests {
         fn home(&self) -> Option<&NodeId> {
             Some(&self.0)
         }
+    }
+
+    #[test]
+    fn only_equal_records_are_shared() {
+        let record = |home: &str, flag| (home.parse::<NodeId>().unwrap(), flag);
+        let mut own = Records::from_iter([(1, record("n1", true)), (2, record("n2", true))]);
+        let other =
+            Records::from_iter([(1, record("n1", true)), (2, record("n2", false)), (3, record("n3", true))]);
+        let before = own.clone();
+        own.share(&other);
+        assert!(own == before && std::ptr::eq(&own[&1], &other[&1]));
     }
 
     proptest! {

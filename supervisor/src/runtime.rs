@@ -411,6 +411,10 @@ impl<O: Outside> Loop<O> {
             StoreEvent::Applied { index, proposal } => {
                 self.feed(Input::Applied { index, proposal: (*proposal).clone() });
                 self.metrics.applied(&proposal, self.engine.state());
+                if let Command::Describe(_) | Command::Piece { last: true, .. } = proposal.command.unforced()
+                {
+                    self.engine.share_records(&self.store.read(Clone::clone));
+                }
             }
             StoreEvent::Installed(state) => {
                 self.feed(Input::Installed(Box::new(Arc::unwrap_or_clone(state))));

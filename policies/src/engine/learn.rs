@@ -15,6 +15,12 @@ const POLLS_AT_ONCE: u64 = 20;
 const INTENTS_REMEMBERED_MAX: usize = 20_000;
 
 impl Engine {
+    /// The store applies each entry too, so both have a copy of every described record: 3 kB a node. Keeps only the store's.
+    pub fn share_records(&mut self, stored: &ClusterState) {
+        self.state.nodes.share(&stored.nodes);
+        self.state.instances.share(&stored.instances);
+    }
+
     pub(super) fn installed(&mut self, now: Mono, state: ClusterState, outputs: &mut Vec<Output>) {
         for plan in state.plans.values() {
             self.memory.enter(plan.id, plan.phase, now);
