@@ -1,9 +1,9 @@
 //! **A rightful owner is never powered off by a late command.** When a power-off takes effect at a node, no instance
 //! belongs to that node, or a plan against it is past its first intent, or the failover that gave it the instance starts it
-//! anew; the same holds for a system that is asked to shut down and for a kernel that is interrupted.
+//! anew or has just given that up; the same holds for a system that is asked to shut down and for a kernel that is interrupted.
 
 use super::{Checker, Deed, Fact, Scene};
-use policies::{NodeState, Phase, Plan};
+use policies::{Cause, NodeState, Phase, Plan};
 
 #[derive(Debug, Default)]
 pub(super) struct Bystander;
@@ -31,6 +31,19 @@ impl Checker for Bystander {
         let restarts = |plan: &Plan| plan.decision.spare.as_ref() == Some(node) && plan.is_restarting();
         if scene.state.plan_of_node(node).is_some_and(restarts) {
             scene.sometimes("a hot spare is started cold");
+            return Ok(());
+        }
+        // The failover that was restarting it has given up on it, and the next one is about to fence it.
+        let replaces =
+            |next: &&Plan| next.decision.from == *node && next.decision.cause == Cause::DidNotStart;
+        if let Some(next) = scene.state.plan_of_node(node).filter(replaces)
+            && let Some(given_up) = scene
+                .state
+                .plans
+                .values()
+                .rfind(|plan| plan.id < next.id && plan.decision.instance == next.decision.instance)
+            && restarts(given_up)
+        {
             return Ok(());
         }
         match scene.state.nodes.get(node).map(|record| &record.state) {
