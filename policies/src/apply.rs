@@ -6,6 +6,7 @@ use crate::command::*;
 use crate::plan::*;
 use crate::policy::STRIKES_KEPT_MAX;
 use crate::state::*;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use vocabulary::words::*;
 use vocabulary::{Action, Capabilities};
@@ -23,11 +24,12 @@ pub(crate) struct Story {
 }
 
 impl Story {
-    pub(crate) fn tell(&mut self, about: &[String], mut text: String) {
+    pub(crate) fn tell(&mut self, about: &[String], code: &str, values: Value, mut text: String) {
         if text.contains(crate::text::steers) {
             text = crate::text::printable(&text);
         }
-        self.events.push(Event { index: self.index, at: self.at, about: about.to_vec(), text });
+        let (about, code) = (about.to_vec(), code.to_owned());
+        self.events.push(Event { index: self.index, at: self.at, about, text, code, values });
     }
 
     /// Tells which instances are protected by another policy than before; the first ones by name.
@@ -45,7 +47,12 @@ impl Story {
         let more = told.len() - shown.len();
         told.truncate(shown.len());
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        self.tell(shown, format!("policy changed for: {}{more}", told.join(", ")));
+        self.tell(
+            shown,
+            "protection_changed",
+            json!({ "count": about.len() }),
+            format!("policy changed for: {}{more}", told.join(", ")),
+        );
     }
 }
 
@@ -103,7 +110,9 @@ impl ClusterState {
 
     fn obey(&mut self, story: &mut Story, by: &str, command: &Command) -> Result<(), Rejected> {
         match command {
-            Command::Note { text } => story.tell(&[], format!("{by}: {text}")),
+            Command::Note { text } => {
+                story.tell(&[], "note", json!({ "by": by, "text": text }), format!("{by}: {text}"))
+            }
             Command::Describe(documents) => {
                 let mut next = self.clone();
                 story.events = next.describe(story.index, story.at, by, documents)?;
@@ -132,6 +141,8 @@ impl ClusterState {
                 let about: Vec<String> = about.into_iter().take(ABOUT_MAX).collect();
                 story.tell(
                     &about,
+                    "forced",
+                    json!({ "by": by, "gaps": gaps }),
                     format!("{by} forced this change, although it reduces coverage: {}", gaps.join("; ")),
                 );
             }
@@ -143,6 +154,8 @@ impl ClusterState {
                 next.select_policies()?;
                 story.tell(
                     &[format!("policy/{name}")],
+                    "policy_set",
+                    json!({ "by": by, "policy": name, "changes": changes, "reason": reason }),
                     format!("{by} set policy {name} ({changes}): {reason}"),
                 );
                 story.tell_protection(self, &next);
@@ -152,7 +165,12 @@ impl ClusterState {
                 self.check_version(name, *check)?;
                 let order = Order::new(by, reason, story.at);
                 self.delete_policy(name, story.index, order)?;
-                story.tell(&[format!("policy/{name}")], format!("{by} deleted policy {name}: {reason}"));
+                story.tell(
+                    &[format!("policy/{name}")],
+                    "policy_deleted",
+                    json!({ "by": by, "policy": name, "reason": reason }),
+                    format!("{by} deleted policy {name}: {reason}"),
+                );
             }
             Command::Arm { reason } => self.arm(story, by, true, reason, None),
             Command::Disarm { reason, until } => self.arm(story, by, false, reason, *until),
@@ -160,7 +178,12 @@ impl ClusterState {
                 self.staged.clear();
                 let epoch = LeaderEpoch(story.index.0);
                 self.leadership = Some(Leadership { epoch, member: *member, boot: *boot });
-                story.tell(&[format!("member/{member}")], format!("{member} became leader ({epoch})"));
+                story.tell(
+                    &[format!("member/{member}")],
+                    "leader_elected",
+                    json!({ "member": member, "epoch": epoch }),
+                    format!("{member} became leader ({epoch})"),
+                );
             }
             Command::Cancel { plan, reason } => self.cancel(story, by, *plan, reason)?,
             Command::Withdraw { request, reason } => {
@@ -173,6 +196,7 @@ impl ClusterState {
             Command::Retire { member } => drop(self.retired.insert(*member)),
             Command::Cordon { .. }
             | Command::Maintain { .. }
+            | Command::Pause { .. }
             | Command::Evacuate { .. }
             | Command::Drain { .. }
             | Command::Fence { .. }
@@ -197,14 +221,30 @@ impl ClusterState {
         match step {
             Step::Raise { level } if *level > self.level => {
                 self.raise(*level, story.at);
-                story.tell(&[], format!("cluster level raised to {level}: every member supports it"));
+                story.tell(
+                    &[],
+                    "level_raised",
+                    json!({ "level": level }),
+                    format!("cluster level raised to {level}: every member supports it"),
+                );
             }
             Step::Raise { .. } => {}
             Step::Batch(steps) => self.batch(story, steps)?,
             Step::Judge { node, verdict, evidence } => self.judge(story, node, verdict, evidence)?,
             Step::Withhold { node, why } => {
                 self.node_mut(node)?.withheld = Some(why.clone());
-                story.tell(&[node_key(node)], format!("no action taken on {node}: {why}"));
+                let record = self.node(node)?;
+                let values = json!({
+                    "node": node, "instance": self.instance_on(node).map(|it| &it.instance.name), "why": why,
+                    "judged": record.judged, "verdict": record.verdict, "evidence": record.evidence,
+                    "gates": crate::gates::of_refusal(self, record, why, story.at),
+                });
+                story.tell(
+                    &[node_key(node)],
+                    "action_withheld",
+                    values,
+                    format!("no action taken on {node}: {why}"),
+                );
             }
             Step::Begin(decision) => self.draft(story, decision)?,
             Step::Replace { plan, decision } => self.replace(story, *plan, decision)?,
@@ -222,11 +262,11 @@ impl ClusterState {
             Step::Stick { plan, why } => {
                 let plan = self.plan_mut(*plan)?;
                 plan.stuck.clone_from(why);
-                let text = match why {
-                    Some(why) => format!("failover {} is stuck: {why}", plan.id),
-                    None => format!("failover {} is no longer stuck", plan.id),
+                let (code, text) = match why {
+                    Some(why) => ("failover_stuck", format!("failover {} is stuck: {why}", plan.id)),
+                    None => ("failover_unstuck", format!("failover {} is no longer stuck", plan.id)),
                 };
-                story.tell(&plan_keys(plan), text);
+                story.tell(&plan_keys(plan), code, json!({ "failover": plan.id, "why": why }), text);
             }
             Step::Lapse { node: None } => {
                 let Armed { armed: false, order } = &self.armed else { return Err(Rejected::NothingLapsed) };
@@ -234,7 +274,12 @@ impl ClusterState {
                     return Err(Rejected::NothingLapsed);
                 }
                 let Order { by, reason, .. } = order;
-                story.tell(&[], format!("the cluster is armed again: the disarm by {by} expired ({reason})"));
+                story.tell(
+                    &[],
+                    "disarm_expired",
+                    json!({ "by": by, "reason": reason }),
+                    format!("the cluster is armed again: the disarm by {by} expired ({reason})"),
+                );
                 // Replicated state: every release must write the same bytes.
                 let reason = format!("the time is over for which {by} disarmed it ({reason})");
                 self.armed = Armed { armed: true, order: Order::own(&reason, story.at) };
@@ -246,8 +291,14 @@ impl ClusterState {
                 };
                 let Order { by, reason, .. } = order;
                 let text = format!("maintenance of {node} expired (set by {by}: {reason})");
-                story.tell(&[node_key(node)], text);
+                story.tell(
+                    &[node_key(node)],
+                    "maintenance_expired",
+                    json!({ "node": node, "by": by, "reason": reason }),
+                    text,
+                );
             }
+            Step::Started { node } => self.started(story, node)?,
             Step::Cleaned { node } => {
                 let record = self.node_mut(node)?;
                 let NodeState::Cleaning { .. } = record.state else {
@@ -259,13 +310,23 @@ impl ClusterState {
                 record.state = NodeState::Spare;
                 record.verdict = Verdict::Unknown;
                 record.withheld = None;
-                story.tell(&[node_key(node)], format!("{node} is a spare again"));
+                story.tell(
+                    &[node_key(node)],
+                    "node_cleaned",
+                    json!({ "node": node }),
+                    format!("{node} is a spare again"),
+                );
             }
             Step::Drill { node, step } => self.drill_step(story, node, step)?,
             Step::Discover { node, found } => self.discover(story, node, found)?,
             Step::Wired { node, level, device, wiring } => {
                 if let Some(news) = self.wired(node, *level, device, *wiring, story.at)? {
-                    story.tell(&[node_key(node)], news);
+                    story.tell(
+                        &[node_key(node)],
+                        "outlets_read",
+                        json!({ "node": node, "wiring": wiring }),
+                        news,
+                    );
                 }
             }
         }
@@ -295,7 +356,12 @@ impl ClusterState {
             None => format!("{node} reported its hardware: nothing declared is missing"),
             Some(mismatch) => format!("{node} reported hardware that is not as declared: {mismatch}"),
         };
-        story.tell(&[node_key(node)], text);
+        story.tell(
+            &[node_key(node)],
+            "hardware_reported",
+            json!({ "node": node, "mismatch": record.mismatch() }),
+            text,
+        );
         Ok(())
     }
 
@@ -314,7 +380,12 @@ impl ClusterState {
         if changed {
             record.withheld = None;
             record.approved = None;
-            story.tell(&[node_key(node)], format!("{node} is judged {} ({evidence})", verdict.in_words()));
+            story.tell(
+                &[node_key(node)],
+                "node_judged",
+                json!({ "node": node, "verdict": verdict, "evidence": evidence }),
+                format!("{node} is judged {} ({evidence})", verdict.in_words()),
+            );
         }
         // Nothing was done yet: a failover whose reason is gone is called off (R6).
         let by_health = |plan: &&Plan| match plan.decision.cause {
@@ -370,7 +441,12 @@ impl ClusterState {
             enter(plan, Phase::Replaced, story.at);
             plan.stuck = None;
             let text = format!("failover {old} gives up on {}: {}", decision.from, decision.cause);
-            story.tell(&plan_keys(plan), text);
+            story.tell(
+                &plan_keys(plan),
+                "failover_replaced",
+                json!({ "failover": old, "spare": decision.from, "cause": decision.cause }),
+                text,
+            );
         }
         // What was believed of it while it was a spare counts no longer.
         next.node_mut(&decision.from)?.verdict = Verdict::Failed(Cause::DidNotStart);
@@ -442,7 +518,7 @@ impl ClusterState {
             }
             (_, _) => format!("failover {id}: fencing {} ({})", decision.from, decision.cause),
         };
-        story.tell(&plan_keys(&plan), text);
+        story.tell(&plan_keys(&plan), "failover_begun", json!({ "failover": id, "instance": decision.instance, "node": decision.from, "spare": decision.spare, "cause": decision.cause }), text);
         self.plans.insert(id, plan);
         self.forget_old_plans();
         Ok(())
@@ -484,7 +560,12 @@ impl ClusterState {
         plan.stuck = None;
         enter(plan, if instance.is_some() { Phase::Moving } else { Phase::Done }, story.at);
         let keys = plan_keys(plan);
-        story.tell(&keys, format!("failover {id}: {from} is fenced: {proof}"));
+        story.tell(
+            &keys,
+            "node_fenced",
+            json!({ "failover": id, "node": from }),
+            format!("failover {id}: {from} is fenced: {proof}"),
+        );
         let record = self.node_mut(&from)?;
         record.state = NodeState::Quarantined { plan: id, proof, unclean: None };
         record.fence_order = None;
@@ -499,8 +580,12 @@ impl ClusterState {
                 record.epoch = epoch;
                 record.evacuate = None;
             }
-            story
-                .tell(&keys, format!("failover {id}: {instance} is now assigned to {spare} (epoch {epoch})"));
+            story.tell(
+                &keys,
+                "instance_assigned",
+                json!({ "failover": id, "instance": instance, "node": spare, "epoch": epoch }),
+                format!("failover {id}: {instance} is now assigned to {spare} (epoch {epoch})"),
+            );
         }
         Ok(())
     }
@@ -518,7 +603,12 @@ impl ClusterState {
         plan.stuck = None;
         let took = story.at.since(plan.at);
         let text = format!("failover {id} is done {took} after the decision: {seen}");
-        story.tell(&plan_keys(plan), text);
+        story.tell(
+            &plan_keys(plan),
+            "failover_done",
+            json!({ "failover": id, "instance": plan.decision.instance, "took_ms": took.0, "seen": seen }),
+            text,
+        );
         let takeover = LastTakeover::of(plan);
         let spare = plan.decision.spare.clone();
         if let Some(record) = spare.and_then(|spare| self.nodes.get_mut(&spare)) {

@@ -8,6 +8,7 @@
 use crate::apply::{Story, instance_key, not_there};
 use crate::command::Rejected;
 use crate::state::{Backup, ClusterState, InstanceRecord, Order};
+use serde_json::json;
 use vocabulary::words::*;
 use vocabulary::{Action, SnapshotName, Volume};
 
@@ -74,7 +75,12 @@ impl ClusterState {
             keep,
         };
         let actions: Vec<Action> = record.instance.volumes.iter().map(action).collect();
-        story.tell(&[what], format!("{by} requested backup {id} of {name}: {reason}"));
+        story.tell(
+            &[what],
+            "backup_requested",
+            json!({ "by": by, "backup": id, "instance": name, "reason": reason }),
+            format!("{by} requested backup {id} of {name}: {reason}"),
+        );
         let record = self.instances.get_mut(name).ok_or_else(|| not_there("instance", name))?;
         record.backups.push(Backup { id, order: Order::new(by, reason, story.at), actions, intents: vec![] });
         record.backups.drain(..record.backups.len().saturating_sub(BACKUPS_KEPT_MAX));

@@ -8,6 +8,7 @@ use crate::apply::{Story, node_key};
 use crate::command::Rejected;
 use crate::plan::Intent;
 use crate::state::{ClusterState, NodeRecord, NodeState};
+use serde_json::json;
 use vocabulary::words::*;
 use vocabulary::{Action, Doubt, Outcome, Refusal};
 
@@ -40,8 +41,12 @@ impl ClusterState {
         let Some(why) = record.cleans().next_back().and_then(needs_a_person) else { return Ok(()) };
         if let NodeState::Cleaning { plan: Some(plan), proof: Some(proof), .. } = &record.state {
             let (plan, proof) = (*plan, proof.clone());
-            story
-                .tell(&[node_key(node)], format!("{node} could not be cleaned and stays quarantined: {why}"));
+            story.tell(
+                &[node_key(node)],
+                "cleaning_failed",
+                json!({ "node": node, "why": why }),
+                format!("{node} could not be cleaned and stays quarantined: {why}"),
+            );
             record.state = NodeState::Quarantined { plan, proof, unclean: Some(why) };
         }
         Ok(())

@@ -145,6 +145,8 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         until: Option<Wall>,
     },
+    /// Put an instance's node into maintenance because the instance is off on purpose, or is starting.
+    Pause { node: NodeId, pause: Pause, reason: String, until: Option<Wall> },
     /// Move an instance after a fence of its node, whatever the node's health.
     Evacuate { instance: InstanceId, reason: String },
     /// Cordon a node and move its instance politely: its system is asked to shut down, and the node is fenced once it is
@@ -201,6 +203,15 @@ pub enum Command {
     },
     /// What a leader decides. Applied only if that leadership is still the newest.
     Lead { leader: LeaderEpoch, step: Step },
+}
+
+/// Why an instance is not running although nothing has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Pause {
+    ShutDown,
+    /// The leader ends it when the node is up.
+    Starting,
 }
 
 /// An order that may have to wait.
@@ -339,6 +350,10 @@ pub enum Step {
     Lapse {
         node: Option<NodeId>,
     },
+    /// A node that was [`Pause::Starting`] is up.
+    Started {
+        node: NodeId,
+    },
     /// A released node has drained, and was cleaned if it is a cloud's: it is a spare again.
     Cleaned {
         node: NodeId,
@@ -430,6 +445,7 @@ impl Command {
             | Command::Forced { .. }
             | Command::Arm { .. }
             | Command::Disarm { .. }
+            | Command::Pause { .. }
             | Command::Evacuate { .. }
             | Command::Fence { .. }
             | Command::ConfirmOff { .. }
@@ -483,7 +499,7 @@ pub struct Applied {
 }
 
 /// One line of history.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
     /// The entry that caused it.
     pub index: LogIndex,
@@ -492,6 +508,12 @@ pub struct Event {
     /// Nodes, instances and failovers that it is about, as `node/n1`, `instance/web`, `failover/f12`.
     pub about: Vec<String>,
     pub text: String,
+    /// What happened, for programs (`docs/events.md`). Empty if release f055d52 recorded it.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub code: String,
+    /// What belongs to the code. It tells a tenant nothing that the text, its instances and its failovers do not.
+    #[serde(default, skip_serializing_if = "serde_json::Value::is_null")]
+    pub values: serde_json::Value,
 }
 
 /// Why a command changed nothing.

@@ -9,6 +9,7 @@ use crate::apply::{Story, instance_key, node_key, not_there};
 use crate::command::{Object, Rejected};
 use crate::plan::Verdict;
 use crate::state::{ClusterState, NodeState, Order};
+use serde_json::json;
 use vocabulary::Node;
 use vocabulary::words::*;
 
@@ -20,20 +21,21 @@ impl ClusterState {
     pub(crate) fn delete(&mut self, story: &mut Story, what: &Object, order: Order) -> Result<(), Rejected> {
         let Order { by, reason, .. } = &order;
         let text = format!("{by} deleted {what}: {reason}");
+        let values = json!({ "by": by, "object": what.to_string(), "reason": reason });
         match what {
             Object::Node(node) => {
                 self.delete_node(node)?;
-                story.tell(&[node_key(node)], text);
+                story.tell(&[node_key(node)], "deleted", values, text);
             }
             Object::Instance(instance) => {
                 let (node, freed) = self.delete_instance(instance, order)?;
                 let about = [instance_key(instance), node_key(&node)];
-                story.tell(&about, text);
-                story.tell(&about, freed);
+                story.tell(&about, "deleted", values, text);
+                story.tell(&about, "node_freed", json!({ "node": node }), freed);
             }
             Object::Provider(provider) => {
                 self.delete_provider(provider)?;
-                story.tell(&[what.to_string()], text);
+                story.tell(&[what.to_string()], "deleted", values, text);
             }
         }
         Ok(())

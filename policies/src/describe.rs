@@ -54,7 +54,8 @@ impl ClusterState {
         let mut tell = |about: String, new: bool| {
             let word = if new { "created" } else { "changed" };
             let text = format!("{by} {word} {about}");
-            events.push(Event { index, at, about: vec![about], text });
+            let (code, values) = (word.to_owned(), serde_json::json!({ "by": by, "object": about }));
+            events.push(Event { index, at, about: vec![about], text, code, values });
         };
         for document in &documents.policies {
             let new = !self.policies.contains_key(&document.name);

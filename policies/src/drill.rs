@@ -8,6 +8,7 @@ use crate::command::{DrillResult, DrillStep, Hand, Rejected};
 use crate::plan::{Intent, Verdict};
 use crate::state::*;
 use crate::steps::Admitted;
+use serde_json::json;
 use std::fmt;
 use vocabulary::words::*;
 
@@ -86,7 +87,12 @@ impl ClusterState {
                 why: format!("cannot be drilled: {why}"),
             });
         }
-        story.tell(&[node_key(node)], format!("{} requested a drill of {node}: {}", order.by, order.reason));
+        story.tell(
+            &[node_key(node)],
+            "drill_requested",
+            json!({ "by": order.by, "node": node, "reason": order.reason }),
+            format!("{} requested a drill of {node}: {}", order.by, order.reason),
+        );
         record.drill =
             Some(Box::new(Drill { id: story.index, order, start_max, stage: DrillStage::Ordered }));
         Ok(())
@@ -121,7 +127,12 @@ impl ClusterState {
                 let event = format!("drill of {node}: {action}");
                 self.begin(story, &action, Admitted::Node { order: Order::own("drill", story.at), event })?;
             }
-            None => story.tell(&[node_key(node)], format!("drill of {node} {stage}")),
+            None => story.tell(
+                &[node_key(node)],
+                "drill_advanced",
+                json!({ "node": node, "stage": stage }),
+                format!("drill of {node} {stage}"),
+            ),
         }
         let record = self.node_mut(node)?;
         if is_free && matches!(step, DrillStep::End(DrillResult::Passed(_))) {

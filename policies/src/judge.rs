@@ -1,9 +1,10 @@
 //! From what members see to what the cluster believes. One node at a time, a pure function.
 
+use crate::command::Pause;
 use crate::memory::{Memory, REPORT_AGE_MAX};
 use crate::plan::{Cause, Evidence, Verdict};
 use crate::policy::Detection;
-use crate::state::NodeRecord;
+use crate::state::{ClusterState, NodeRecord};
 use crate::waiting::Waiting;
 use std::collections::BTreeSet;
 use vocabulary::words::*;
@@ -28,6 +29,28 @@ pub(crate) fn is_alive_for_enough(
         }
     }
     alive > 0 && blind < rules.members_min.unwrap_or(memory.majority())
+}
+
+/// True for a node that was starting and is up. Its verdict and the members' reports may date from before it was off, so they
+/// count only once that silence would have been reported. Of a node that nobody watches, only the power is known.
+pub(crate) fn has_started(
+    state: &ClusterState,
+    record: &NodeRecord,
+    is_watched: bool,
+    memory: &Memory,
+    now: Now,
+) -> bool {
+    let node = &record.node.name;
+    let starting = record.maintenance.as_ref().filter(|order| order.pause == Some(Pause::Starting));
+    let Some(order) = starting.filter(|_| !record.is_ordered()) else { return false };
+    if !is_watched {
+        return memory.powers.get(node).is_some_and(|reading| reading.power == Some(Power::On));
+    }
+    let is_news = record.judged > order.at
+        || state.policy_of_node(node).is_some_and(|(_, it)| {
+            now.wall.since(order.at).0 > it.policy.detection.suspect_after.0 + REPORT_AGE_MAX.0
+        });
+    is_news && record.verdict == Verdict::Healthy && memory.is_heard(node, now.mono)
 }
 
 /// What follows from the members' sights of one node.

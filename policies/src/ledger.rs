@@ -8,6 +8,7 @@ use crate::command::{Owner, Rejected};
 use crate::plan::{Intent, Phase, Plan};
 use crate::state::{Backup, ClusterState, Errand, InstanceRecord, NodeRecord, NodeState, Order};
 use crate::steps::Admitted;
+use serde_json::json;
 use vocabulary::plural::counted;
 use vocabulary::words::*;
 use vocabulary::{Action, Outcome};
@@ -83,6 +84,13 @@ impl ClusterState {
         let (token, at) = (story.index, story.at);
         let leader = self.leadership.map(|leadership| leadership.epoch).unwrap_or_default();
         let intent = Intent { token, leader, at, action: action.clone(), end: None };
+        let values = match &admitted {
+            Admitted::Failover { plan, .. } => json!({ "action": action, "failover": plan }),
+            Admitted::Node { order, .. } => {
+                json!({ "action": action, "by": order.by, "reason": order.reason })
+            }
+            Admitted::Backup { id, .. } => json!({ "action": action, "backup": id }),
+        };
         let (about, event) = match admitted {
             Admitted::Failover { plan: id, enters } => {
                 let plan = self.plan_mut(id)?;
@@ -110,7 +118,7 @@ impl ClusterState {
                 (vec![instance_key(&instance)], format!("backup {id}: {action}"))
             }
         };
-        story.tell(&about, format!("{event} ({token})"));
+        story.tell(&about, "step_begun", values, format!("{event} ({token})"));
         Ok(())
     }
 
@@ -129,6 +137,7 @@ impl ClusterState {
         let done = if ended.is_unproven() { "requested, but cannot be verified" } else { "done" };
         let how = ended.trouble().map_or_else(|| done.to_owned(), |trouble| format!("failed: {trouble}"));
         let event = format!("{} {how} ({token}, {})", ended.action, story.at.since(ended.at));
+        let values = json!({ "action": ended.action, "token": token, "outcome": outcome });
         let end = |intent: &mut Intent| {
             if intent.token == token {
                 intent.clone_from(&ended);
@@ -138,20 +147,25 @@ impl ClusterState {
             Owner::Failover(id) => {
                 let plan = self.plan_mut(id)?;
                 plan.intents.iter_mut().for_each(end);
-                story.tell(&plan_keys(plan), format!("failover {id}: {event}"));
+                story.tell(&plan_keys(plan), "step_ended", values, format!("failover {id}: {event}"));
             }
             Owner::Node(node) => {
                 self.node_mut(&node)?.errands.iter_mut().for_each(|errand| end(&mut errand.intent));
-                story.tell(&[node_key(&node)], event);
+                story.tell(&[node_key(&node)], "step_ended", values, event);
             }
             Owner::Backup(name) => {
                 let backup = self.backup_mut(&name, |backup| backup.actions.contains(&ended.action))?;
                 backup.intents.iter_mut().for_each(end);
                 let (id, about) = (backup.id, [instance_key(&name)]);
-                story.tell(&about, format!("backup {id}: {event}"));
+                story.tell(&about, "step_ended", values, format!("backup {id}: {event}"));
                 if backup.is_over() {
                     let (kept, of) = (backup.kept(), counted(backup.actions.len(), "volume"));
-                    story.tell(&about, format!("backup {id} of {name} finished: {kept} of {of} saved"));
+                    story.tell(
+                        &about,
+                        "backup_finished",
+                        json!({ "backup": id, "instance": name, "kept": kept, "of": backup.actions.len() }),
+                        format!("backup {id} of {name} finished: {kept} of {of} saved"),
+                    );
                 }
             }
         }

@@ -26,6 +26,7 @@ impl Command {
             Command::SetPolicy { policy, .. } => policy.needs(),
             Command::ByHand { hand: Hand::ShutDown, .. }
             | Command::Drill { .. }
+            | Command::Pause { .. }
             | Command::Piece { .. }
             | Command::Withdraw { .. }
             | Command::Distrust { .. }
@@ -65,6 +66,7 @@ impl Step {
             Step::Resolve { outcome: Outcome::Done(Seen::Asked(_)), .. }
             | Step::Batch(_)
             | Step::Operate { .. }
+            | Step::Started { .. }
             | Step::Wired { .. }
             | Step::Drill { .. } => Level::PROOFS,
             Step::Raise { .. }

@@ -32,6 +32,7 @@ pub mod engine;
 mod fence_readiness;
 pub mod flight;
 pub mod gap;
+mod gates;
 mod judge;
 pub mod keys;
 mod ladder;

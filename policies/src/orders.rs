@@ -4,11 +4,12 @@
 //! everything else. What it never does: touch the world, or undo what is past the point of no return (R6).
 
 use crate::apply::{Story, enter, instance_key, node_key, not_there, plan_keys, wrong_state};
-use crate::command::{Command, Rejected};
+use crate::command::{Command, Pause, Rejected, Request};
 use crate::plan::{Phase, Plan, Verdict};
 use crate::state::*;
 use crate::steps::errand::admit_order;
 use crate::waiting::Waiting;
+use serde_json::json;
 use vocabulary::words::*;
 
 impl ClusterState {
@@ -28,7 +29,12 @@ impl ClusterState {
         let order = Order { until, ..Order::new(by, reason, story.at) };
         self.armed = Armed { armed, order };
         let word = if armed { "armed" } else { "disarmed" };
-        story.tell(&[], format!("{by} {word} the cluster: {reason}"));
+        story.tell(
+            &[],
+            word,
+            json!({ "by": by, "reason": reason, "until": until }),
+            format!("{by} {word} the cluster: {reason}"),
+        );
     }
 
     pub(crate) fn cancel(
@@ -63,7 +69,7 @@ impl ClusterState {
         let plan = self.plan_mut(id)?;
         enter(plan, Phase::Cancelled, at);
         plan.stuck = None;
-        story.tell(&plan_keys(plan), text);
+        story.tell(&plan_keys(plan), "failover_cancelled", json!({ "failover": id }), text);
         let decision = plan.decision.clone();
         if let Some(record) = decision.spare.and_then(|spare| self.nodes.get_mut(&spare)) {
             record.state = NodeState::Spare;
@@ -85,7 +91,12 @@ impl ClusterState {
             Command::Cordon { node, on } => {
                 self.node_mut(node)?.cordoned = *on;
                 let word = if *on { "cordoned" } else { "uncordoned" };
-                story.tell(&[node_key(node)], format!("{by} {word} {node}"));
+                story.tell(
+                    &[node_key(node)],
+                    word,
+                    json!({ "by": by, "node": node }),
+                    format!("{by} {word} {node}"),
+                );
                 if !on {
                     self.withdraw_drain(story, node);
                 }
@@ -93,11 +104,21 @@ impl ClusterState {
             Command::Maintain { node, reason, until } => {
                 let limited = |reason: &String| Order { until: *until, ..order(reason) };
                 self.node_mut(node)?.maintenance = reason.as_ref().map(limited);
-                let text = match reason {
-                    Some(reason) => format!("{by} put {node} into maintenance: {reason}"),
-                    None => format!("{by} took {node} out of maintenance"),
+                let (code, text) = match reason {
+                    Some(reason) => {
+                        ("maintenance_begun", format!("{by} put {node} into maintenance: {reason}"))
+                    }
+                    None => ("maintenance_ended", format!("{by} took {node} out of maintenance")),
                 };
-                story.tell(&[node_key(node)], text);
+                story.tell(
+                    &[node_key(node)],
+                    code,
+                    json!({ "by": by, "node": node, "reason": reason, "until": until }),
+                    text,
+                );
+            }
+            Command::Pause { node, pause, reason, until } => {
+                self.pause(story, node, *pause, Order { until: *until, ..order(reason) })?;
             }
             Command::Evacuate { instance, reason } => {
                 if let Some(plan) = self.plan_of_instance(instance) {
@@ -108,7 +129,12 @@ impl ClusterState {
                 record.evacuate = Some(Evacuation { order: order(reason), shutdown: None });
                 let node = record.node.clone();
                 let about = [instance_key(instance), node_key(&record.node)];
-                story.tell(&about, format!("{by} requested evacuation of {instance} from {node}: {reason}"));
+                story.tell(
+                    &about,
+                    "evacuation_requested",
+                    json!({ "by": by, "instance": instance, "node": node, "reason": reason }),
+                    format!("{by} requested evacuation of {instance} from {node}: {reason}"),
+                );
                 self.node_mut(&node)?.withheld = None;
             }
             Command::Drain { node, reason, shutdown } => {
@@ -117,7 +143,12 @@ impl ClusterState {
                 record.cordoned = true;
                 let NodeState::Active { instance } = &record.state else {
                     let text = format!("{by} drained {node}, which has no instance: {reason}");
-                    story.tell(&[node_key(node)], text);
+                    story.tell(
+                        &[node_key(node)],
+                        "drain_requested",
+                        json!({ "by": by, "instance": null, "node": node, "reason": reason }),
+                        text,
+                    );
                     return Ok(());
                 };
                 let instance = instance.clone();
@@ -126,7 +157,12 @@ impl ClusterState {
                 let text = format!(
                     "{by} requested a drain of {node} to move {instance} (shutdown timeout {shutdown}): {reason}"
                 );
-                story.tell(&about, text);
+                story.tell(
+                    &about,
+                    "drain_requested",
+                    json!({ "by": by, "instance": instance, "node": node, "reason": reason }),
+                    text,
+                );
                 if let Some(record) = self.instances.get_mut(&instance) {
                     record.evacuate = Some(Evacuation { order: order(reason), shutdown: Some(*shutdown) });
                 }
@@ -134,7 +170,12 @@ impl ClusterState {
             Command::Fence { node, reason } => {
                 self.no_plan_about(node)?;
                 self.node_mut(node)?.fence_order = Some(order(reason));
-                story.tell(&[node_key(node)], format!("{by} requested a fence of {node}: {reason}"));
+                story.tell(
+                    &[node_key(node)],
+                    "fence_requested",
+                    json!({ "by": by, "node": node, "reason": reason }),
+                    format!("{by} requested a fence of {node}: {reason}"),
+                );
             }
             Command::ConfirmOff { node, reason } => {
                 let is_open = |plan: &&Plan| match plan.phase {
@@ -147,7 +188,12 @@ impl ClusterState {
                     return Err(wrong_state(self.node(node)?, "being fenced"));
                 }
                 self.node_mut(node)?.confirmed_off = Some(order(reason));
-                story.tell(&[node_key(node)], format!("{by} confirmed that {node} is off: {reason}"));
+                story.tell(
+                    &[node_key(node)],
+                    "confirmed_off",
+                    json!({ "by": by, "node": node, "reason": reason }),
+                    format!("{by} confirmed that {node} is off: {reason}"),
+                );
             }
             Command::Approve { instance, reason } => {
                 if let Some(plan) = self.plan_of_instance(instance) {
@@ -165,7 +211,12 @@ impl ClusterState {
                     }
                 }
                 let about = [instance_key(instance), node_key(&node)];
-                story.tell(&about, format!("{by} approved moving {instance} off {node}: {reason}"));
+                story.tell(
+                    &about,
+                    "approved",
+                    json!({ "by": by, "instance": instance, "node": node, "reason": reason }),
+                    format!("{by} approved moving {instance} off {node}: {reason}"),
+                );
             }
             Command::Release { node, reason } => {
                 if let Some(instance) = self.instance_on(node) {
@@ -182,7 +233,12 @@ impl ClusterState {
                 };
                 let (plan, proof) = (Some(*plan), Some(proof.clone()));
                 record.state = NodeState::Cleaning { plan, order: order(reason), proof };
-                story.tell(&[node_key(node)], format!("{by} released {node}: {reason}"));
+                story.tell(
+                    &[node_key(node)],
+                    "released",
+                    json!({ "by": by, "node": node, "reason": reason }),
+                    format!("{by} released {node}: {reason}"),
+                );
             }
             Command::ByHand { node, hand, reason } => {
                 let action = hand.action(node);
@@ -211,6 +267,49 @@ impl ClusterState {
         Ok(())
     }
 
+    fn pause(
+        &mut self,
+        story: &mut Story,
+        node: &NodeId,
+        pause: Pause,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        let record = self.node_mut(node)?;
+        let NodeState::Active { instance } = &record.state else {
+            return Err(wrong_state(record, "the node of an instance"));
+        };
+        if record.maintenance.is_some() && record.pause().is_none() {
+            let why = format!("it is in maintenance; run `hactl node maintenance off {node}` first");
+            return Err(Rejected::InUse { what: node_key(node), why });
+        }
+        let Order { by, reason, until, .. } = &order;
+        let lasts = match pause {
+            Pause::ShutDown => "while it is shut down",
+            Pause::Starting => "until it is up",
+        };
+        story.tell(
+            &[instance_key(instance), node_key(node)],
+            "protection_paused",
+            json!({ "by": by, "instance": instance, "node": node, "pause": pause, "reason": reason, "until": until }),
+            format!("{by} paused the protection of {instance} {lasts}: {reason}"),
+        );
+        record.maintenance = Some(Order { pause: Some(pause), ..order });
+        Ok(())
+    }
+
+    pub(crate) fn started(&mut self, story: &mut Story, node: &NodeId) -> Result<(), Rejected> {
+        let record = self.node_mut(node)?;
+        if record.pause() != Some(Pause::Starting) {
+            return Err(wrong_state(record, "starting"));
+        }
+        record.maintenance = None;
+        let instance = self.instance_on(node).map(|record| &record.instance.name);
+        let about = Vec::from_iter(instance.map(instance_key).into_iter().chain([node_key(node)]));
+        let values = json!({ "instance": instance, "node": node });
+        story.tell(&about, "started", values, format!("{node} is up, and its maintenance has ended"));
+        Ok(())
+    }
+
     /// A drain that waits (for a spare, say) ends with the cordon that came with it.
     fn withdraw_drain(&mut self, story: &mut Story, node: &NodeId) {
         let drains = |order: &Evacuation| order.shutdown.is_some();
@@ -223,7 +322,12 @@ impl ClusterState {
             record.evacuate = None;
         }
         let about = [instance_key(&name), node_key(node)];
-        story.tell(&about, format!("the pending move of {name} off {node} is cancelled"));
+        story.tell(
+            &about,
+            "order_cancelled",
+            json!({ "request": Request::Drain(node.clone()) }),
+            format!("the pending move of {name} off {node} is cancelled"),
+        );
         if let Some(record) = self.nodes.get_mut(node) {
             record.withheld = None;
         }

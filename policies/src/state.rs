@@ -1,6 +1,6 @@
 //! The replicated state: what we know, what we decided. Changed only by `apply.rs`.
 
-use crate::command::{Documents, DrillResult, Rejected};
+use crate::command::{Documents, DrillResult, Pause, Rejected};
 use crate::plan::{Evidence, FenceProof, Intent, Phase, Plan, Start, Verdict};
 use crate::policy::Policy;
 use crate::records::{Record, Records};
@@ -104,6 +104,9 @@ pub struct Order {
     /// When it ends by itself; absent: when somebody ends it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Wall>,
+    /// Only of a maintenance that a shutdown or a start began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<Pause>,
 }
 
 impl Order {
@@ -120,7 +123,7 @@ impl Order {
 
     /// An order that nobody has limited.
     pub fn new(by: &str, reason: &str, at: Wall) -> Self {
-        Order { by: by.to_owned(), reason: reason.to_owned(), at, until: None }
+        Order { by: by.to_owned(), reason: reason.to_owned(), at, until: None, pause: None }
     }
 
     /// True once it has ended by itself, by this clock.
@@ -273,6 +276,7 @@ impl Record for NodeRecord {
             || self.withheld.is_some()
             || self.fence_order.is_some()
             || self.maintenance.as_ref().is_some_and(|order| order.until.is_some())
+            || self.pause() == Some(Pause::Starting)
             || self.is_ordered()
             || self.drilling().is_some()
     }
@@ -303,6 +307,10 @@ impl Record for Plan {
 }
 
 impl NodeRecord {
+    pub fn pause(&self) -> Option<Pause> {
+        self.maintenance.as_ref()?.pause
+    }
+
     /// True for a spare that was never seen alive. Its silence means nothing; it can only become healthy.
     pub(crate) fn may_be_off(&self) -> bool {
         self.state == NodeState::Spare && self.verdict == Verdict::Unknown

@@ -7,6 +7,7 @@ use crate::apply::{Story, instance_key, node_key, not_there, wrong_state};
 use crate::command::Rejected;
 use crate::plan::Verdict;
 use crate::state::{ClusterState, NodeState, Order, Verification};
+use serde_json::json;
 use vocabulary::words::*;
 
 impl ClusterState {
@@ -66,9 +67,16 @@ impl ClusterState {
             (record.node, record.epoch, record.evacuate) = (node.clone(), epoch, None);
         }
         let about = [instance_key(name), node_key(&old), node_key(node)];
-        story.tell(&about, format!("{by} recorded that {name} runs on {node} (epoch {epoch}): {reason}"));
         story.tell(
             &about,
+            "adopted",
+            json!({ "by": by, "instance": name, "node": node, "epoch": epoch, "reason": reason }),
+            format!("{by} recorded that {name} runs on {node} (epoch {epoch}): {reason}"),
+        );
+        story.tell(
+            &about,
+            "node_abandoned",
+            json!({ "node": old, "instance": name }),
             format!("{old} is out of use; check that it is off and has no access to the volumes of {name}"),
         );
         Ok(())

@@ -6,6 +6,7 @@ use crate::apply::{Story, instance_key, node_key, not_there};
 use crate::command::{Rejected, Request};
 use crate::plan::{Cause, Decision, Phase, Plan};
 use crate::state::{ClusterState, NodeState, Order};
+use serde_json::json;
 use vocabulary::words::*;
 
 impl ClusterState {
@@ -83,7 +84,12 @@ impl ClusterState {
         };
         let instance = self.instances.on(&node).map(|record| record.instance.name.clone());
         let about = Vec::from_iter(instance.iter().map(instance_key).chain([node_key(&node)]));
-        story.tell(&about, format!("{by} cancelled the order by {given_by} to {request}: {reason}"));
+        story.tell(
+            &about,
+            "order_cancelled",
+            json!({ "by": by, "request": request, "reason": reason }),
+            format!("{by} cancelled the order by {given_by} to {request}: {reason}"),
+        );
         let fence_order = self.node(&node)?.fence_order.clone();
         if let Some(id) = self.plan_of_request(request).map(|plan| plan.id) {
             self.call_off(story, id, format!("failover {id} cancelled before any action was taken"))?;
@@ -101,7 +107,7 @@ impl ClusterState {
             Request::Evacuate(_) | Request::Drain(_) => {
                 if matches!(request, Request::Drain(_)) {
                     let text = format!("{node} stays cordoned until `hactl node uncordon {node}`");
-                    story.tell(&about, text);
+                    story.tell(&about, "still_cordoned", json!({ "node": node }), text);
                 }
                 if let Some(record) = instance.and_then(|name| self.instances.get_mut(&name)) {
                     record.evacuate = None;

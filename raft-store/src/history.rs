@@ -131,6 +131,16 @@ impl History {
         tokio::task::spawn_blocking(search).await.map_err(DaysError::Stopped)?
     }
 
+    /// The events of one entry. They are written a moment after it is applied.
+    ///
+    /// # Errors
+    /// As [`History::query`].
+    pub async fn of_entry(&self, index: LogIndex) -> Result<Vec<Event>, DaysError> {
+        let days = Arc::clone(&self.days);
+        let find = move || of_entry(&mut days.lock().unwrap_or_else(PoisonError::into_inner), index);
+        tokio::task::spawn_blocking(find).await.map_err(DaysError::Stopped)?
+    }
+
     /// Closes all days, for good: the next process may open them.
     pub(crate) fn close(&self) {
         self.days.lock().unwrap_or_else(PoisonError::into_inner).close();
@@ -169,6 +179,26 @@ fn write(days: &mut Days, number: u32, event: &Event) -> Result<(), DaysError> {
     days.insert(day, key_of(event.index, number), json)
 }
 
+fn read(day: Date, json: &[u8]) -> Option<Event> {
+    let skip = |error: &serde_json::Error| tracing::warn!(%day, %error, "skipping an unreadable event in the history");
+    serde_json::from_slice(json).inspect_err(skip).ok()
+}
+
+fn of_entry(days: &mut Days, index: LogIndex) -> Result<Vec<Event>, DaysError> {
+    let mut found = Vec::new();
+    for day in days.stored()?.into_iter().rev() {
+        let path = days.path(day);
+        for item in days.day(day)?.scan_prefix(index.0.to_be_bytes()).values() {
+            let engine = |source| DaysError::Engine { doing: "read", path: path.clone(), source };
+            found.extend(read(day, &item.map_err(engine)?));
+        }
+        if !found.is_empty() {
+            break;
+        }
+    }
+    Ok(found)
+}
+
 fn search(days: &mut Days, query: &Query, sees: impl Fn(&Event) -> bool) -> Result<Vec<Event>, DaysError> {
     let mut found = Vec::new();
     let in_range = |day: &Date| {
@@ -182,11 +212,9 @@ fn search(days: &mut Days, query: &Query, sees: impl Fn(&Event) -> bool) -> Resu
                 break;
             }
             let engine = |source| DaysError::Engine { doing: "read", path: path.clone(), source };
-            match serde_json::from_slice::<Event>(&item.map_err(engine)?) {
-                Ok(event) if query.matches(&event) && sees(&event) => found.push(event),
-                Ok(_) => {}
-                Err(error) => tracing::warn!(%day, %error, "skipping an unreadable event in the history"),
-            }
+            found.extend(
+                read(day, &item.map_err(engine)?).filter(|event| query.matches(event) && sees(event)),
+            );
         }
     }
     found.reverse();
@@ -207,6 +235,7 @@ mod tests {
             at: Wall(at),
             about: vec![about.into()],
             text: format!("event {index}"),
+            ..Event::default()
         }
     }
 

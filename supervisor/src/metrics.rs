@@ -217,6 +217,7 @@ impl Metrics {
             | Command::Disarm { .. }
             | Command::Cordon { .. }
             | Command::Maintain { .. }
+            | Command::Pause { .. }
             | Command::Evacuate { .. }
             | Command::Drain { .. }
             | Command::Fence { .. }
@@ -260,6 +261,7 @@ impl Metrics {
             | Step::Intend { .. }
             | Step::Resolve { .. }
             | Step::Place { .. }
+            | Step::Started { .. }
             | Step::Lapse { .. }
             | Step::Claim { .. }
             | Step::Drill { .. }

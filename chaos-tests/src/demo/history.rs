@@ -74,7 +74,8 @@ async fn follow(client: Arc<Client>, heard: Arc<watch::Sender<Vec<Event>>>) {
 /// Each event comes from every member; the first to come counts.
 fn add(heard: &watch::Sender<Vec<Event>>, event: Event) {
     heard.send_if_modified(|events| {
-        let new = !events.contains(&event);
+        // Members of different releases differ in its code.
+        let new = events.iter().all(|known| (known.index, &known.text) != (event.index, &event.text));
         if new {
             events.push(event);
         }
@@ -118,6 +119,7 @@ mod tests {
             at: Wall(1),
             about: vec!["node/n1".to_owned()],
             text: text.to_owned(),
+            ..Event::default()
         };
         for text in ["one", "two", "one", "two"] {
             add(&sender, event(text));

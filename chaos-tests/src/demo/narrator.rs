@@ -159,7 +159,16 @@ mod tests {
         let mut named = BTreeSet::new();
         let mut told = |index: u64, text: &str| {
             let about = vec!["failover/f20".to_owned(), "node/node-1".to_owned()];
-            sentence(&Event { index: LogIndex(index), at: Wall(1), about, text: text.to_owned() }, &mut named)
+            sentence(
+                &Event {
+                    index: LogIndex(index),
+                    at: Wall(1),
+                    about,
+                    text: text.to_owned(),
+                    ..Event::default()
+                },
+                &mut named,
+            )
         };
         assert_eq!(told(20, "failover f20: web-1 moves"), "failover f20: web-1 moves");
         assert_eq!(told(21, "failover f20: power off node-1 (i21)"), "intent: power off node-1 (i21)");

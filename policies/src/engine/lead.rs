@@ -1,7 +1,7 @@
 //! What only the leader does: poll, judge, plan, propose, act.
 
 use super::*;
-use crate::judge::{is_settled, judge};
+use crate::judge::{has_started, is_settled, judge};
 
 impl Engine {
     /// The leadership under which passes are made.
@@ -66,6 +66,13 @@ impl Engine {
         }
         for step in lapsed(&self.state, wall) {
             self.propose(Command::Lead { leader, step }, outputs);
+        }
+        let started = self.state.nodes.restless().filter(|record| {
+            let is_watched = self.watched.contains_key(&record.node.name);
+            has_started(&self.state, record, is_watched, &self.memory, Now { mono: now, wall })
+        });
+        for node in Vec::from_iter(started.map(|record| record.node.name.clone())) {
+            self.propose(Command::Lead { leader, step: Step::Started { node } }, outputs);
         }
         let hardware = self.memory.news_of_hardware(&self.state, now).into_iter();
         self.propose_all(hardware.map(|step| Command::Lead { leader, step }).collect(), leader, outputs);

@@ -106,6 +106,7 @@ impl Engine {
             | Command::Disarm { .. }
             | Command::Cordon { .. }
             | Command::Maintain { .. }
+            | Command::Pause { .. }
             | Command::Evacuate { .. }
             | Command::Drain { .. }
             | Command::Fence { .. }
@@ -178,6 +179,7 @@ impl Engine {
             | Step::Raise { .. }
             | Step::Withhold { .. }
             | Step::Stick { .. }
+            | Step::Started { .. }
             | Step::Lapse { .. } => {}
         }
         if self.memory.intents.len() > INTENTS_REMEMBERED_MAX {

@@ -1,26 +1,24 @@
 //! `hactl instance cold-start`: powers on the nodes of instances that are off, group by group.
 //!
-//! Every step is an ordinary order. Maintenance keeps a node that waits for its turn from being failed over, and expires by
-//! itself if this program is interrupted. Repeating the command goes on where it stopped.
+//! Every step is an ordinary order. Maintenance keeps a node that waits for its turn from being failed over. The cluster ends it
+//! when the node is up or its time is over, even if this program is interrupted. Repeating the command goes on where it stopped.
 
 use crate::args::ColdStart;
 use crate::inventory::with_upgrade_hint;
 use crate::output::say;
 use crate::run::{Done, Failure, Session};
 use crate::wait::Told;
-use policies::{InstanceId, NodeId, NodeState, Sight, Verdict, Wall};
+use policies::{InstanceId, NodeId, NodeState, Pause, Verdict, Wall};
 use reqwest::Method;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 use supervisor::api::answers::{Committed, InstanceLine, NodeDetail, NodeLine};
-use supervisor::api::{Comparison, Powering, Switch};
+use supervisor::api::{Comparison, Limited, Powering};
 use supervisor::client::ClientError;
 use supervisor::clock;
 
 const ORDER_LABEL: &str = "start-order";
-/// Begins the reason of our maintenance, which tells it from an operator's.
-const MARK: &str = "starting: ";
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
@@ -80,9 +78,8 @@ impl Session {
         let (mut groups, mut skipped) = (BTreeMap::<_, Vec<_>>::new(), vec![]);
         for instance in &instances {
             let Some(node) = nodes.get(&instance.node) else { continue };
-            let order =
-                if node.maintenance { self.node_detail(&node.name).await?.record.maintenance } else { None };
-            let is_ours = order.is_some_and(|order| order.reason.starts_with(MARK));
+            let is_ours = node.maintenance
+                && self.node_detail(&node.name).await?.record.pause() == Some(Pause::Starting);
             let power = node.power.as_deref();
             let why = match power {
                 Some("on") if !is_ours => continue,
@@ -131,9 +128,12 @@ impl Session {
                 let until = Wall(
                     clock::wall().0.saturating_add(u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX)),
                 );
-                let switch =
-                    Switch { on: true, reason: Some(format!("{MARK}{}", start.reason)), until: Some(until) };
-                self.tell_node(node, "maintenance?force=true", &switch).await?;
+                self.tell_node(
+                    node,
+                    "starting",
+                    &Limited { reason: start.reason.clone(), until: Some(until) },
+                )
+                .await?;
             }
         }
         Ok(())
@@ -148,13 +148,9 @@ impl Session {
         let (began, mut left) = (tokio::time::Instant::now(), Vec::from_iter(group));
         loop {
             for dark in std::mem::take(&mut left) {
-                if is_up(&self.node_detail(&dark.node).await?) {
-                    self.tell_node(
-                        &dark.node,
-                        "maintenance",
-                        &Switch { on: false, reason: None, until: None },
-                    )
-                    .await?;
+                let NodeDetail { record, .. } = self.node_detail(&dark.node).await?;
+                // A maintenance that has expired leaves the node failed.
+                if record.maintenance.is_none() && !matches!(record.verdict, Verdict::Failed(_)) {
                     say(&format!("{} is up on {}\n", dark.instance, dark.node))?;
                 } else {
                     left.push(dark);
@@ -171,16 +167,5 @@ impl Session {
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-    }
-}
-
-/// The verdict alone may date from before the power cut. Of a node that nobody watches, only the power is known.
-fn is_up(NodeDetail { record, view, .. }: &NodeDetail) -> bool {
-    match record.node.agent_key.is_some() || !record.node.probe.is_empty() {
-        true => {
-            record.verdict == Verdict::Healthy
-                && view.sights.values().any(|it| matches!(it, Sight::Alive { .. }))
-        }
-        false => matches!(view.power, Some((Some(policies::Power::On), _))),
     }
 }

@@ -19,8 +19,26 @@ pub struct Committed {
     #[schema(value_type = u64)]
     pub index: LogIndex,
     /// The resulting events.
-    #[schema(value_type = Vec<Object>)]
+    #[schema(value_type = Vec<EventSchema>)]
     pub events: Vec<Event>,
+}
+
+/// One line of the history.
+#[derive(ToSchema)]
+#[schema(as = Event)]
+pub struct EventSchema {
+    /// The log entry that caused it.
+    pub index: u64,
+    /// Milliseconds since 1970.
+    pub at: u64,
+    /// Such as `node/n1`, `instance/web`, `failover/f12`.
+    pub about: Vec<String>,
+    pub text: String,
+    /// Such as `node_judged`; docs/events.md lists them. Absent in events that release f055d52 recorded.
+    pub code: Option<String>,
+    /// What belongs to the code.
+    #[schema(value_type = Option<Object>)]
+    pub values: serde_json::Value,
 }
 
 /// Response to `apply`.
@@ -440,6 +458,6 @@ pub struct PolicyDetail {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Events {
     /// Oldest first.
-    #[schema(value_type = Vec<Object>)]
+    #[schema(value_type = Vec<EventSchema>)]
     pub events: Vec<Event>,
 }

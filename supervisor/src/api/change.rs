@@ -14,7 +14,7 @@ use axum::body::Bytes;
 use axum::extract::{FromRequest, Path, Query, Request, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use policies::{ClusterState, Command, Documents, Millis, Object, Proposal, Wall};
+use policies::{ClusterState, Command, Documents, Millis, Object, Pause, Proposal, Wall};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Instant;
@@ -234,6 +234,18 @@ pub(super) async fn maintenance(
         true => propose_gated(&state, &caller, command, force).await,
         false => propose(&state, &caller, command).await,
     }
+}
+
+/// Puts the node of an instance into a maintenance that ends when the node is up. Powers nothing on.
+#[utoipa::path(post, path = "/v1/nodes/{name}/starting", params(("name" = String, Path)), request_body = Limited, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(super) async fn starting(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Body(Limited { reason, until }): Body<Limited>,
+) -> Result<Json<Committed>, Problem> {
+    let (node, reason, until) = (parse(&name)?, checked(&reason)?, until.map(in_the_future).transpose()?);
+    propose(&state, &caller, Command::Pause { node, pause: Pause::Starting, reason, until }).await
 }
 
 /// Fences a node, even if it is healthy.

@@ -1,8 +1,8 @@
 //! Shutting an instance down, starting it and interrupting its kernel, by its owner or an operator.
 //!
-//! Why it exists: an instance that is off on purpose must not fail over. So a shutdown puts its node into maintenance, and a
-//! start lets that maintenance expire after the policy's `takeover.start_deadline`. What it never does: touch a maintenance
-//! that an operator began, or tell an owner of another's orders.
+//! Why it exists: an instance that is off on purpose must not fail over. So a shutdown puts its node into maintenance, and after
+//! a start that ends when the node is up, or after the policy's `takeover.start_deadline`. What it never does: touch a
+//! maintenance that an operator began, or tell an owner of another's orders.
 //!
 //! Each is two entries of the log. If only the first is committed, the instance runs in maintenance, and a start mends that.
 
@@ -16,8 +16,8 @@ use crate::clock;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
 use policies::{
-    Action, ClusterState, Command, Errand, Hand, InstanceId, LogIndex, Millis, NodeId, NodeRecord, Order,
-    Verdict, Wall,
+    Action, ClusterState, Command, Errand, Hand, InstanceId, LogIndex, Millis, NodeId, Order, Pause, Verdict,
+    Wall,
 };
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -25,32 +25,6 @@ use utoipa::ToSchema;
 /// An owner's orders for one instance within [`ORDERS_WITHIN`]: three restarts. Each takes a session of the BMC, which a fence needs too.
 const ORDERS_MAX: usize = 6;
 const ORDERS_WITHIN: Millis = Millis(600_000);
-
-/// A maintenance that one of these orders began.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pause {
-    ShutDown,
-    Starting,
-}
-
-impl Pause {
-    /// How its reason begins.
-    fn mark(self) -> &'static str {
-        match self {
-            Pause::ShutDown => "instance shut down: ",
-            Pause::Starting => "instance starting: ",
-        }
-    }
-
-    pub(super) fn of(record: &NodeRecord) -> Option<Pause> {
-        let reason = &record.maintenance.as_ref()?.reason;
-        [Pause::ShutDown, Pause::Starting].into_iter().find(|pause| reason.starts_with(pause.mark()))
-    }
-
-    fn command(self, node: &NodeId, reason: &str, until: Option<Wall>) -> Command {
-        Command::Maintain { node: node.clone(), reason: Some(format!("{}{reason}", self.mark())), until }
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wish {
@@ -73,7 +47,7 @@ fn commands(
     let refuse = |what: &str, hint: &str| {
         Err(Problem::new(Code::Rejected, format!("{name} {what}; nothing was changed"), hint))
     };
-    let pause = Pause::of(record);
+    let pause = record.pause();
     // Its node on record may be another instance's by now.
     if state.unverified().is_some() {
         return refuse("may run on another node than recorded", "ask an operator to run `hactl verify`");
@@ -99,6 +73,8 @@ fn commands(
         return refuse(&format!("has had {ORDERS_MAX} power commands in {ORDERS_WITHIN}"), "try again later");
     }
     let by_hand = |hand| Command::ByHand { node: node.clone(), hand, reason: reason.to_owned() };
+    let paused =
+        |pause, until| Command::Pause { node: node.clone(), pause, reason: reason.to_owned(), until };
     let deadline = state.policies.get(&instance.policy).map_or(0, |it| it.policy.takeover.start_deadline.0);
     let commands = match (wish, pause) {
         (Wish::Start, None) => return refuse("is not shut down", "if it hangs, move it to other hardware"),
@@ -106,10 +82,10 @@ fn commands(
         (_, None) if matches!(record.verdict, Verdict::Failed(_)) => {
             return refuse("is down", "move it to other hardware, or wait for its failover");
         }
-        (Wish::ShutDown, _) => vec![Pause::ShutDown.command(node, reason, None), by_hand(Hand::ShutDown)],
+        (Wish::ShutDown, _) => vec![paused(Pause::ShutDown, None), by_hand(Hand::ShutDown)],
         (Wish::Start, Some(_)) => {
             let until = Wall(now.0.saturating_add(deadline));
-            vec![by_hand(Hand::PowerOn), Pause::Starting.command(node, reason, Some(until))]
+            vec![by_hand(Hand::PowerOn), paused(Pause::Starting, Some(until))]
         }
         (Wish::Interrupt, _) => vec![by_hand(Hand::Interrupt)],
     };
@@ -172,7 +148,7 @@ pub(super) async fn shut_down_instance(
     carry_out(state, caller, name, Wish::ShutDown, reason).await
 }
 
-/// Starts an instance that was shut down. It is protected again after its policy's `takeover.start_deadline`.
+/// Starts an instance that was shut down. It is protected again once it is up, or after its policy's `takeover.start_deadline`.
 #[utoipa::path(post, path = "/v1/instances/{name}/start", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn start_instance(
     State(state): State<ApiState>,
@@ -197,7 +173,7 @@ pub(super) async fn interrupt_instance(
 /// The power commands for an instance on its present node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct InstancePower {
-    /// The shutdown or start that suspends its protection; a start has `until`.
+    /// The shutdown or start that suspends its protection; `pause` in it is `shut_down` or `starting`.
     #[schema(value_type = Option<Object>)]
     pub paused: Option<Order>,
     /// True if its console is captured.
@@ -245,7 +221,7 @@ pub(super) async fn power_orders(
         let node = facts.state.nodes.get(&tenant::instance(facts.state, &caller, &name)?.node);
         let errands = node.iter().flat_map(|node| node.errands.iter().rev());
         Ok(Json(InstancePower {
-            paused: node.filter(|node| Pause::of(node).is_some()).and_then(|node| node.maintenance.clone()),
+            paused: node.filter(|node| node.pause().is_some()).and_then(|node| node.maintenance.clone()),
             console: node.is_some_and(|node| node.node.has_console()),
             orders: errands.filter_map(power_order).collect(),
         }))
@@ -292,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shutdown_lasts_and_a_start_ends_it_after_the_start_deadline() {
+    fn a_shutdown_lasts_and_a_start_ends_it_when_the_node_is_up_or_its_time_is_over() {
         let mut story = of_shop(calm());
         let until =
             |story: &Story| story.state.nodes[&name::<NodeId>("n1")].maintenance.as_ref().unwrap().until;
@@ -306,6 +282,8 @@ mod tests {
         );
         carry_out(&mut story, Wish::Start);
         assert_eq!(until(&story), Some(Wall(BEGIN + 130_000)));
+        story.leads(20, Step::Started { node: name("n1") });
+        assert!(tenant::may_order(&story.state, &owner("shop"), &evacuate).is_ok());
     }
 
     #[test]
@@ -314,7 +292,11 @@ mod tests {
         kept.then(
             5,
             "admin",
-            Command::Maintain { node: name("n1"), reason: Some("DIMMs".into()), until: None },
+            Command::Maintain {
+                node: name("n1"),
+                reason: Some("instance shut down: DIMMs".into()),
+                until: None,
+            },
         );
         for wish in [Wish::ShutDown, Wish::Start, Wish::Interrupt] {
             assert!(ask(&kept, "shop", wish, 10).unwrap_err().contains("an operator has put"));
@@ -345,7 +327,8 @@ mod tests {
         assert_eq!(errands(&story, "shop"), 6);
         Arc::make_mut(&mut story.state.instances.get_mut(&name("web")).unwrap().instance).tenant =
             Some(name("bank"));
-        story.then(11, "admin", Command::Maintain { node: name("n1"), reason: None, until: None });
+        let (pause, reason) = (Pause::Starting, "mains are back".into());
+        story.then(11, "admin", Command::Pause { node: name("n1"), pause, reason, until: None });
         assert_eq!(errands(&story, "bank"), 0);
     }
 }

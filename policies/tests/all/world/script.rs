@@ -512,6 +512,8 @@ fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Command, Stri
             let reason = Some(reason).filter(|reason| reason != "ends");
             Command::Maintain { node: node()?, reason, until }
         }
+        "shut-down" => Command::Pause { node: node()?, pause: Pause::ShutDown, reason, until },
+        "starting" => Command::Pause { node: node()?, pause: Pause::Starting, reason, until },
         "backup" => Command::Backup { instance: parse(first)?, reason },
         "evacuate" => Command::Evacuate { instance: parse(first)?, reason },
         "drain" => {
