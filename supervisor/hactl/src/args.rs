@@ -8,9 +8,9 @@ mod order;
 mod policy;
 mod tenant;
 
-pub(crate) use instance::{ColdStart, InstanceVerb, PowerOrder};
+pub(crate) use instance::{ColdStart, InstanceVerb};
 pub(crate) use inventory::{Export, Import, NodeSet, Writing};
-pub(crate) use node::{NodeAdd, NodeDelete, NodeRelease, OnOff, PowerVerb};
+pub(crate) use node::{NodeAdd, NodeDelete, NodeRelease, OnOff, PowerOn, PowerOrder, PowerVerb};
 pub(crate) use openstack::OpenstackVerb;
 pub(crate) use order::OrderVerb;
 pub(crate) use policy::PolicyVerb;
@@ -439,17 +439,7 @@ pub(crate) enum NodeVerb {
     #[command(
         after_help = "Example:\n  hactl node nmi node-3 --reason 'hangs, we want the dump' --wait\n  hactl node nmi node-3 --reason 'hangs' --yes node-3"
     )]
-    Nmi {
-        /// Node name.
-        name: String,
-        /// Reason, recorded in the event log.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        yes: Yes,
-        #[command(flatten)]
-        wait: Wait,
-    },
+    Nmi(PowerOrder),
 }
 
 #[derive(Debug, Subcommand)]

@@ -2,7 +2,7 @@
 
 use crate::args::{
     AsTenant, Cli, DebugVerb, FailoverVerb, InstanceVerb, MemberVerb, NodeDelete, NodeRelease, NodeVerb,
-    OnOff, PowerVerb, Verb, Watch,
+    OnOff, PowerOn, PowerOrder, PowerVerb, Verb, Watch,
 };
 use crate::clouds_yaml::Places;
 use crate::console;
@@ -289,7 +289,7 @@ impl Session {
             NodeVerb::Release(release) => self.release(release).await,
             NodeVerb::Console(console) => console::attach(&self.client, "nodes", &console).await,
             NodeVerb::Power(verb) => self.power(verb).await,
-            NodeVerb::Nmi { name, reason, yes, wait } => {
+            NodeVerb::Nmi(PowerOrder { name, reason, yes, wait }) => {
                 let warning = "Its kernel will crash, and its instance will fail over";
                 self.confirm_node(&name, yes, warning).await?;
                 let order = self.commit(&path(&name, "nmi"), &Reason { reason }).await?;
@@ -307,15 +307,15 @@ impl Session {
                 let is_read = power.levels.iter().any(|level| level.power.is_some());
                 return Ok(if is_read { ExitCode::SUCCESS } else { ExitCode::FAILURE });
             }
-            PowerVerb::On { name, reason, wait } => (name, Powering { on: true, reason }, wait),
-            PowerVerb::Shutdown { name, reason, yes, wait } => {
+            PowerVerb::On(PowerOn { name, reason, wait }) => (name, Powering { on: true, reason }, wait),
+            PowerVerb::Shutdown(PowerOrder { name, reason, yes, wait }) => {
                 self.confirm_node(&name, yes, "Its operating system will shut down").await?;
                 let order = self
                     .commit(&format!("/v1/nodes/{}/shutdown", segment(&name)), &Reason { reason })
                     .await?;
                 return self.wait_for_hand(wait.wait, order, &name).await;
             }
-            PowerVerb::Off { name, reason, yes, wait } => {
+            PowerVerb::Off(PowerOrder { name, reason, yes, wait }) => {
                 self.confirm_node(&name, yes, "It will be powered off immediately, without a shutdown")
                     .await?;
                 (name, Powering { on: false, reason }, wait)
@@ -378,7 +378,7 @@ impl Session {
                 self.wait_for_backup(wait.wait, order, &name).await
             }
             InstanceVerb::Shutdown(order) => self.shut_down_instance(order).await,
-            InstanceVerb::Start { name, reason, wait } => {
+            InstanceVerb::Start(PowerOn { name, reason, wait }) => {
                 self.power_instance(&name, "start", &reason, wait.wait).await
             }
             InstanceVerb::Reboot(order) => self.reboot_instance(order).await,

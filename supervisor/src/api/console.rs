@@ -78,20 +78,30 @@ pub struct Typing {
     pub text: String,
 }
 
+impl Typing {
+    pub(super) fn send(
+        &self,
+        console: &Console,
+        node: &NodeId,
+        caller: &Caller,
+    ) -> Result<StatusCode, Problem> {
+        let later = |why: NotTyped| Problem::new(Code::NotYet, why.to_string(), "try again in a moment");
+        console.type_in(self.text.as_bytes()).map_err(later)?;
+        tracing::info!(%node, by = caller.name, bytes = self.text.len(), "console input sent");
+        Ok(StatusCode::NO_CONTENT)
+    }
+}
+
 /// Sends input to a node's console. Delivery is not confirmed; read the console to see the result.
 #[utoipa::path(post, path = "/v1/nodes/{name}/console", params(("name" = String, Path)), request_body = Typing, responses((status = 204), (status = 404, body = Problem), (status = 503, body = Problem)))]
 pub(super) async fn type_in(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    change::Body(Typing { text }): change::Body<Typing>,
+    change::Body(typing): change::Body<Typing>,
 ) -> Result<StatusCode, Problem> {
     let name = parse(&name)?;
-    let console = find(&state, &name).await?;
-    let later = |why: NotTyped| Problem::new(Code::NotYet, why.to_string(), "try again in a moment");
-    console.type_in(text.as_bytes()).map_err(later)?;
-    tracing::info!(node = %name, by = caller.name, bytes = text.len(), "console input sent");
-    Ok(StatusCode::NO_CONTENT)
+    typing.send(&*find(&state, &name).await?, &name, &caller)
 }
 
 /// The console of a node, if this member listens to it.

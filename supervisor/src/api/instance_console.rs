@@ -107,11 +107,8 @@ pub(super) async fn type_in(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    change::Body(Typing { text }): change::Body<Typing>,
+    change::Body(typing): change::Body<Typing>,
 ) -> Result<StatusCode, Problem> {
-    let Reader { console, name, caller, .. } = Reader::open(state, caller, &name).await?;
-    let typed = console.type_in(text.as_bytes());
-    typed.map_err(|why| Problem::new(Code::NotYet, why.to_string(), "try again in a moment"))?;
-    tracing::info!(instance = %name, by = caller.name, bytes = text.len(), "console input sent");
-    Ok(StatusCode::NO_CONTENT)
+    let Reader { console, node, caller, .. } = Reader::open(state, caller, &name).await?;
+    typing.send(&console, &node, &caller)
 }

@@ -1,6 +1,6 @@
 //! The verbs about instances.
 
-use super::{Force, NodeConsole, Wait, Watch, Yes};
+use super::{Force, NodeConsole, PowerOn, PowerOrder, Wait, Watch, Yes};
 use clap::{Args, Subcommand};
 use std::time::Duration;
 
@@ -77,17 +77,9 @@ pub(crate) enum InstanceVerb {
     Shutdown(PowerOrder),
     /// Start an instance that was shut down.
     ///
-    /// It is protected again after the policy's takeover.start_deadline, and fails over then if it has not come up.
+    /// It is protected again once it is up. It fails over if that takes longer than the policy's takeover.start_deadline.
     #[command(after_help = "Example:\n  hactl instance start web --reason 'needed again' --wait")]
-    Start {
-        /// Instance name.
-        name: String,
-        /// Reason, recorded in the event log.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        wait: Wait,
-    },
+    Start(PowerOn),
     /// Shut an instance down, wait until it is off, and start it.
     ///
     /// If this command is interrupted, the instance stays off until `instance start`.
@@ -139,17 +131,4 @@ pub(crate) struct ColdStart {
     /// Print the order and change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct PowerOrder {
-    /// Instance name.
-    pub(crate) name: String,
-    /// Reason, recorded in the event log.
-    #[arg(long)]
-    pub(crate) reason: String,
-    #[command(flatten)]
-    pub(crate) yes: Yes,
-    #[command(flatten)]
-    pub(crate) wait: Wait,
 }

@@ -32,47 +32,44 @@ pub(crate) enum PowerVerb {
     ///
     /// A quarantined node must be released first.
     #[command(after_help = "Example:\n  hactl node power on node-3 --reason 'new DIMMs are in' --wait")]
-    On {
-        /// Node name.
-        name: String,
-        /// Reason, recorded in the event log.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        wait: Wait,
-    },
+    On(PowerOn),
     /// Shut down the operating system of a free spare or a node in maintenance.
     ///
     /// Fails if the node is still on after the policy's takeover.shutdown_deadline. It never cuts the power.
     #[command(after_help = "Example:\n  hactl node power shutdown node-3 --reason 'new DIMMs' --wait")]
-    Shutdown {
-        /// Node name.
-        name: String,
-        /// Reason, recorded in the event log.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        yes: Yes,
-        #[command(flatten)]
-        wait: Wait,
-    },
+    Shutdown(PowerOrder),
     /// Power off a node immediately, without a shutdown.
     ///
     /// For free spares, quarantined nodes and nodes in maintenance. Use `node drain` for a node in service.
     #[command(
         after_help = "Example:\n  hactl node power off node-3 --reason 'new DIMMs' --wait\n  hactl node power off node-3 --reason 'new DIMMs' --yes node-3"
     )]
-    Off {
-        /// Node name.
-        name: String,
-        /// Reason, recorded in the event log.
-        #[arg(long)]
-        reason: String,
-        #[command(flatten)]
-        yes: Yes,
-        #[command(flatten)]
-        wait: Wait,
-    },
+    Off(PowerOrder),
+}
+
+// Both are also for instances.
+#[derive(Debug, Args)]
+pub(crate) struct PowerOn {
+    /// Its name.
+    pub(crate) name: String,
+    /// Reason, recorded in the event log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct PowerOrder {
+    /// Its name.
+    pub(crate) name: String,
+    /// Reason, recorded in the event log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    #[command(flatten)]
+    pub(crate) yes: Yes,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
 }
 
 #[derive(Debug, Args)]
