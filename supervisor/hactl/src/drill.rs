@@ -1,9 +1,8 @@
 //! `hactl spare drill`: orders a drill and follows it. The leader runs it, so it goes on if `hactl` is stopped.
 
-use crate::progress::Progress;
+use crate::progress;
 use crate::run::{Done, Session, segment};
 use crate::wait::LOOK_AGAIN;
-use policies::{Drill, DrillResult, LogIndex};
 use std::time::Duration;
 use supervisor::api::Reason;
 use supervisor::api::answers::NodeDetail;
@@ -15,24 +14,7 @@ impl Session {
     pub(crate) async fn drill(&self, name: &str, reason: String, limit: Option<Duration>) -> Done {
         let path = format!("/v1/nodes/{}", segment(name));
         let id = self.commit(&format!("{path}/drill"), &Reason { reason }).await?;
-        let look =
-            async || Ok(progress(id, self.client.get::<NodeDetail>(&path).await?.record.drill.as_deref()));
+        let look = async || Ok(progress::drill(id, &self.client.get::<NodeDetail>(&path).await?));
         self.wait(limit.or(Some(WAIT_MAX)), LOOK_AGAIN, look).await
-    }
-}
-
-fn progress(id: LogIndex, drill: Option<&Drill>) -> Progress {
-    let Some(drill) = drill.filter(|drill| drill.id == id) else {
-        return Progress::Ended(
-            vec![],
-            "the drill has finished; see `hactl events` for the result".to_owned(),
-        );
-    };
-    match drill.ended() {
-        None => Progress::UnderWay(vec![drill.stage.to_string()]),
-        Some((DrillResult::Passed(_), _)) => Progress::Done(vec![format!("drill {}", drill.stage)]),
-        Some((DrillResult::Failed(_) | DrillResult::Aborted(_), _)) => {
-            Progress::Ended(vec![], format!("drill {}", drill.stage))
-        }
     }
 }

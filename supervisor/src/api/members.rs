@@ -114,14 +114,18 @@ fn some_of(nodes: &[&NodeId]) -> String {
     first_of(nodes.iter().map(ToString::to_string), 3).join(", ")
 }
 
-/// What is wrong with members, for the status.
-pub(super) fn attention(state: &ApiState, facts: Facts<'_>) -> Vec<Attention> {
+/// What is wrong with members, and the next step.
+pub(super) fn concerns(state: &ApiState, facts: Facts<'_>) -> Vec<(MemberId, (String, String))> {
     let concerns = state.store.concerns().into_iter().map(|(id, it)| (id, crate::concerns::words(id, &it)));
     let deaf = unheard(facts).into_iter().map(|(id, nodes)| {
         (id, (format!("has never received a heartbeat from {}", some_of(&nodes)), TELL_AGENTS.to_owned()))
     });
+    concerns.chain(deaf).collect()
+}
+
+pub(super) fn attention(state: &ApiState, facts: Facts<'_>) -> Vec<Attention> {
     let line = |(id, (what, next))| Attention { about: format!("member/{id}"), what, next: Some(next) };
-    concerns.chain(deaf).map(line).collect()
+    concerns(state, facts).into_iter().map(line).collect()
 }
 
 /// The nodes that no majority of these voters has ever heard, although they are heard.

@@ -20,6 +20,7 @@ pub mod facts;
 mod fence_check;
 mod flight;
 mod gate;
+mod gzip;
 mod instance_console;
 mod instance_power;
 mod inventory;
@@ -28,12 +29,14 @@ mod kept;
 mod members;
 mod openapi;
 mod operations;
+mod order_state;
 mod orders;
 mod origin;
 pub mod overview;
 mod policy;
 mod power;
 mod problem;
+pub mod progress;
 mod proof;
 mod providers;
 mod read;
@@ -121,6 +124,7 @@ pub(crate) fn router_with(state: ApiState, lock: WriteLock) -> Router {
         .merge(answered_by_leader().route_layer(by_leader))
         .fallback(unknown_route)
         .layer(Extension(lock))
+        .layer(middleware::from_fn(gzip::large_answers))
         .layer(DefaultBodyLimit::max(body_bytes_max))
         .layer(middleware::from_fn_with_state(state.clone(), limit_time))
         .layer(middleware::from_fn_with_state(state.clone(), authenticate))
@@ -141,6 +145,7 @@ fn answered_here() -> Router<ApiState> {
         .route("/v1/me", get(web::sign_in::me))
         .route("/v1/console-link", post(web::sign_in::link))
         .route("/v1/refusals", get(board::refusals::list))
+        .route("/v1/refusals/{id}", get(board::refusals::one))
         .route("/v1/flight", get(flight::record))
 }
 
@@ -158,6 +163,7 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/nodes/{name}/check", get(fence_check::last_check).post(fence_check::start_check))
         .route("/v1/nodes/{name}/cordon", post(change::cordon))
         .route("/v1/nodes/{name}/maintenance", post(change::maintenance))
+        .route("/v1/nodes/{name}/starting", post(change::starting))
         .route("/v1/nodes/{name}/drain", post(change::drain))
         .route("/v1/nodes/{name}/drill", post(power::drill))
         .route("/v1/nodes/{name}/fence", post(change::fence))
@@ -207,6 +213,7 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/members/{id}/promote", post(members::promote))
         .route("/v1/leader", post(members::transfer))
         .route("/v1/orders", get(orders::list))
+        .route("/v1/orders/{index}", get(order_state::read))
         .route("/v1/orders/{kind}/{name}/cancel", post(orders::cancel))
         .route("/v1/backup", get(backup::take))
         .route("/v1/verify", get(verify::compare))

@@ -12,7 +12,7 @@ use utoipa::OpenApi;
 #[openapi(
     info(
         title = "Failover supervisor",
-        description = "Every request needs a client certificate signed by the cluster's CA, a bearer token, or X-Auth-Token with a Keystone token from a configured cloud. Keystone users are tenants and see only their own instances and failovers. Reads require the role reader; everything else requires operator (for tenants, the project role member). Requests that only the leader can serve are redirected to it with 307. The web console's listener takes only its session cookie, and asks the leader itself. A request with Origin or Sec-Fetch-Site changes something only as application/json from the same origin."
+        description = "Every request needs a client certificate signed by the cluster's CA, a bearer token, or X-Auth-Token with a Keystone token from a configured cloud. Keystone users are tenants and see only their own instances and failovers. Reads require the role reader; everything else requires operator (for tenants, the project role member). Requests that only the leader can serve are redirected to it with 307. The web console's listener takes only its session cookie, and asks the leader itself. A request with Origin or Sec-Fetch-Site changes something only as application/json from the same origin. With Accept-Encoding: gzip, answers of 16 KiB or more are compressed."
     ),
     paths(
         read::healthz,
@@ -24,6 +24,7 @@ use utoipa::OpenApi;
         board::search::instances,
         board::search::failovers,
         board::refusals::list,
+        board::refusals::one,
         web::sign_in::me,
         web::sign_in::link,
         web::sign_in::welcome,
@@ -57,6 +58,7 @@ use utoipa::OpenApi;
         policy::delete,
         change::cordon,
         change::maintenance,
+        change::starting,
         change::drain,
         change::fence,
         change::confirm_off,
@@ -93,6 +95,7 @@ use utoipa::OpenApi;
         members::remove,
         members::transfer,
         super::orders::list,
+        super::order_state::read,
         super::orders::cancel,
         super::backup::take,
         super::verify::compare,

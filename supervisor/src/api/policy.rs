@@ -4,6 +4,7 @@
 //! be tried before it counts. What it never does: know which values are good; the document itself does.
 
 use super::answers::{Committed, PolicyDetail};
+use super::board::Why;
 use super::change::{Body, checked};
 use super::facts::Facts;
 use super::gate::{Force, propose_gated};
@@ -15,10 +16,11 @@ use crate::runtime::Question;
 use axum::extract::{Path, Query, State};
 use axum::{Extension, Json};
 use policies::{
-    Applies, Because, ClusterState, Command, InstanceId, LogIndex, Order, Policy, PolicyChange, PolicyId,
-    PolicyRecord, Preview, Selection, Unable,
+    Applies, Because, ClusterState, Command, Cover, InstanceId, LogIndex, Order, Policy, PolicyChange,
+    PolicyId, PolicyRecord, Preview, Selection, Unable,
 };
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
@@ -202,13 +204,47 @@ pub(super) async fn lint(
     Json(facts(&state, &caller, |facts| Unable::all(facts.state, &facts.view.checks)))
 }
 
+/// What a policy change would do now.
+#[derive(Debug, Serialize, ToSchema)]
+pub(super) struct PolicyPlan {
+    /// `changes`, and `before` and `after` for each object in `protected`, `verdicts`, `fences`, `covers` and `losses`.
+    #[serde(flatten)]
+    #[schema(value_type = Object)]
+    preview: Preview,
+    /// The instances in `covers` that would lose their protection, with each reason once.
+    unprotected: Vec<SameReason>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+struct SameReason {
+    reason: Why,
+    #[schema(value_type = Vec<String>)]
+    instances: Vec<InstanceId>,
+}
+
+impl PolicyPlan {
+    fn of(preview: Preview) -> PolicyPlan {
+        let mut groups: BTreeMap<String, SameReason> = BTreeMap::new();
+        for (name, cover) in preview.covers.iter().filter(|(_, it)| !matches!(it.before, Cover::Uncovered(_)))
+        {
+            if let Cover::Uncovered(why) = &cover.after {
+                let reason = Why::of(why);
+                let group =
+                    groups.entry(reason.text.clone()).or_insert(SameReason { reason, instances: vec![] });
+                group.instances.push(name.clone());
+            }
+        }
+        PolicyPlan { preview, unprotected: groups.into_values().collect() }
+    }
+}
+
 /// Previews a policy change without applying it.
-#[utoipa::path(post, path = "/v1/policies/{name}/plan", params(("name" = String, Path)), request_body = Policing, responses((status = 200, body = Object), (status = 409, body = Problem)))]
+#[utoipa::path(post, path = "/v1/policies/{name}/plan", params(("name" = String, Path)), request_body = Policing, responses((status = 200, body = PolicyPlan), (status = 409, body = Problem)))]
 pub(super) async fn plan(
     State(state): State<ApiState>,
     Path(name): Path<String>,
     Body(policing): Body<Policing>,
-) -> Result<Json<Preview>, Problem> {
+) -> Result<Json<PolicyPlan>, Problem> {
     let name: PolicyId = parse(&name)?;
     let (answer, engine) = oneshot::channel();
     let gone = || Problem::new(Code::NotYet, "this member is starting or stopping", "try again");
@@ -216,7 +252,9 @@ pub(super) async fn plan(
     let engine = engine.await.map_err(|_| gone())?;
     let (policy, check) = new_policy(engine.state(), &name, policing)?;
     engine.state().check_version(&name, check).map_err(|why| Problem::rejected(&why))?;
-    let preview = tokio::task::spawn_blocking(move || engine.preview(clock::now(), &name, &policy)).await;
+    let preview =
+        tokio::task::spawn_blocking(move || engine.preview(clock::now(), &name, &policy).map(PolicyPlan::of))
+            .await;
     let preview = preview.map_err(|error| Problem::broken(format!("cannot compute the preview: {error}")))?;
     preview.map(Json).map_err(|why| Problem::rejected(&why))
 }

@@ -5,14 +5,13 @@
 //!
 //! Answers are not filtered one by one. They are made by the same functions as everybody's, from a state that has nothing else in it.
 
-use super::instance_power::Pause;
 use super::{Code, Problem};
 use crate::auth::{Caller, Reach};
 use crate::tenants::Denied;
 use axum::http::Method;
 use policies::{
-    Check, ClusterState, Command, Event, InstanceId, InstanceRecord, NodeView, Plan, PolicyRecord, TenantId,
-    View, Waiting,
+    Check, ClusterState, Command, Event, InstanceId, InstanceRecord, NodeRecord, NodeView, Order, Plan,
+    PolicyRecord, TenantId, View, Waiting,
 };
 
 /// What tenants may do with a route.
@@ -40,6 +39,7 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("POST", "/v1/session", Closed),
     ("DELETE", "/v1/session", Closed),
     ("GET", "/v1/refusals", Closed),
+    ("GET", "/v1/refusals/{id}", Closed),
     ("GET", "/v1/overview", Closed),
     ("GET", "/v1/search/nodes", Closed),
     ("GET", "/v1/search/racks", Closed),
@@ -51,6 +51,7 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("DELETE", "/v1/nodes/{name}", Closed),
     ("POST", "/v1/nodes/{name}/cordon", Closed),
     ("POST", "/v1/nodes/{name}/maintenance", Closed),
+    ("POST", "/v1/nodes/{name}/starting", Closed),
     ("POST", "/v1/nodes/{name}/drain", Closed),
     ("POST", "/v1/nodes/{name}/fence", Closed),
     ("GET", "/v1/nodes/{name}/check", Closed),
@@ -109,6 +110,7 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("POST", "/v1/members/{id}/promote", Closed),
     ("POST", "/v1/leader", Closed),
     ("GET", "/v1/orders", Closed),
+    ("GET", "/v1/orders/{index}", Own),
     ("POST", "/v1/orders/{kind}/{name}/cancel", Closed),
     ("GET", "/v1/backup", Closed),
     ("GET", "/v1/verify", Closed),
@@ -146,8 +148,8 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         // The old node would stay in maintenance, where nothing powers it off again (R3).
         Command::Evacuate { instance: name, .. } => {
             let is_paused =
-                state.nodes.get(&instance(state, caller, name)?.node).and_then(Pause::of).is_some();
-            let error = format!("{name} is shut down or has just started; nothing was changed");
+                state.nodes.get(&instance(state, caller, name)?.node).and_then(NodeRecord::pause).is_some();
+            let error = format!("{name} is shut down or starting; nothing was changed");
             let refusal =
                 Problem::new(Code::Rejected, error, "start it, and move it once it is protected again");
             if is_paused { Err(refusal) } else { Ok(()) }
@@ -171,6 +173,7 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Disarm { .. }
         | Command::Cordon { .. }
         | Command::Maintain { .. }
+        | Command::Pause { .. }
         | Command::Drain { .. }
         | Command::Fence { .. }
         | Command::ConfirmOff { .. }
@@ -229,7 +232,9 @@ pub(super) fn part(state: &ClusterState, view: &View, tenant: &TenantId) -> (Clu
     for record in own.nodes.values_mut() {
         record.withheld = record.withheld.take().map(without_others);
         // The node may have been another's before. The order that has paused it is about this instance, whoever gave it.
-        let pausing = Pause::of(record).and(record.errands.last()).map(|errand| errand.intent.token);
+        let pause = record.maintenance.as_ref().filter(|order| order.pause.is_some());
+        let is_same = |order: &Order| pause.is_some_and(|it| it.by == order.by && it.reason == order.reason);
+        let pausing = record.errands.last().filter(|it| is_same(&it.order)).map(|it| it.intent.token);
         let own_name = format!("tenant/{tenant}/");
         record.errands.retain(|it| it.order.by.starts_with(&own_name) || Some(it.intent.token) == pausing);
     }
@@ -534,7 +539,8 @@ mod tests {
         let (state, _) = two_tenants();
         let of = |about: &[&str], text: &str| {
             let about = about.iter().map(|&object| object.to_owned()).collect();
-            let event = Event { index: LogIndex(1), at: Wall(1), about, text: text.to_owned() };
+            let event =
+                Event { index: LogIndex(1), at: Wall(1), about, text: text.to_owned(), ..Event::default() };
             assert!(sees(&state, &Caller { reach: Reach::Cluster, ..caller("shop") }, &event));
             sees(&state, &caller("shop"), &event)
         };

@@ -140,6 +140,24 @@ async fn secrets_are_sealed_on_the_way_in_and_hidden_on_the_way_out() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_order_is_found_by_its_index_at_once() {
+    let (_dir, daemon) = one_member().await;
+    let client = daemon.client();
+    client.order::<serde_json::Value>(Method::POST, "/v1/apply", &node(NODE)).await.unwrap();
+    let Committed { index, events } =
+        client.order(Method::POST, "/v1/nodes/n1/fence", &reason()).await.unwrap();
+    assert_eq!((&*events[0].code, &events[0].values["node"]), ("fence_requested", &"n1".into()));
+    let state: serde_json::Value = client.get(&format!("/v1/orders/{}", index.0)).await.unwrap();
+    assert_eq!(
+        (&state["stage"], &state["order"]["values"]["reason"]),
+        (&"under_way".into(), &"because".into())
+    );
+    let refused = client.get::<serde_json::Value>("/v1/orders/4711").await.unwrap_err();
+    assert_eq!(code(&refused), Some(Code::NotThere));
+    daemon.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bad_requests_name_the_key_and_change_nothing() {
     let (_dir, daemon) = one_member().await;
     let client = daemon.client();

@@ -12,10 +12,11 @@ pub(super) mod summary;
 use super::facts::Facts;
 use super::{ApiState, Problem, tenant};
 use crate::auth::{Caller, Reach};
-use policies::{ClusterState, Cover, Coverage, InstanceId, NodeId, TenantId, View, Waiting};
+use policies::{ClusterState, Cover, Coverage, InstanceId, LogIndex, NodeId, TenantId, View, Waiting};
 use rows::Condition;
+pub(super) use rows::Why;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
@@ -24,11 +25,41 @@ use tokio::sync::Mutex;
 const USED_TIMES_COST: u32 = 20;
 const AGE_MAX: Duration = Duration::from_secs(5);
 
-#[derive(Default)]
-pub(super) struct Boards(Arc<Mutex<Newest>>);
+/// Whoever types does not wait for new beliefs. Open pages have them made every 5 s.
+const AGE_FOR_SEARCH_MAX: Duration = Duration::from_secs(10);
 
-/// The newest board, and until when it is used.
-type Newest = Option<(Arc<Board>, Instant)>;
+#[derive(Default)]
+pub(super) struct Boards {
+    newest: RwLock<Option<Made>>,
+    making: Arc<Mutex<()>>,
+}
+
+struct Made {
+    board: Arc<Board>,
+    at: Instant,
+    used_for: Duration,
+}
+
+impl Boards {
+    /// The newest board, if it is of this entry and still used, or younger than `patience`.
+    fn usable(&self, applied: LogIndex, patience: Duration) -> Option<Arc<Board>> {
+        let newest = self.newest.read().unwrap_or_else(PoisonError::into_inner);
+        let is_usable =
+            |it: &&Made| it.board.state.applied == applied && it.at.elapsed() < it.used_for.max(patience);
+        newest.as_ref().filter(is_usable).map(|made| Arc::clone(&made.board))
+    }
+
+    fn make(&self, state: &ApiState) -> Arc<Board> {
+        let (began, view) = (Instant::now(), state.view.borrow().clone());
+        let board = Arc::new(Board::whole(state.store.read(Clone::clone), view));
+        let used_for = (began.elapsed() * USED_TIMES_COST).min(AGE_MAX);
+        let made = Made { board: Arc::clone(&board), at: Instant::now(), used_for };
+        // The old one is freed outside the lock.
+        let old = self.newest.write().unwrap_or_else(PoisonError::into_inner).replace(made);
+        drop(old);
+        board
+    }
+}
 
 struct Board {
     state: ClusterState,
@@ -40,6 +71,8 @@ struct Board {
     /// Those in trouble first, then by name.
     nodes: Vec<Entry<NodeId>>,
     instances: Vec<Entry<InstanceId>>,
+    /// How many instances would fail over by themselves.
+    protected: usize,
 }
 
 type Covers = BTreeMap<InstanceId, Result<Option<NodeId>, Waiting>>;
@@ -49,31 +82,58 @@ struct Entry<Id> {
     condition: Condition,
     /// What a search looks at, in lower case.
     text: String,
+    /// Lists are sorted by it. As `next` of a page it keeps its place when its row is gone.
+    place: String,
+}
+
+impl<Id: std::fmt::Display> Entry<Id> {
+    fn new(name: Id, condition: Condition, words: &[String]) -> Entry<Id> {
+        let place = format!("{:02}-{}", condition.rank(), counted_order(&name.to_string()));
+        Entry { name, condition, text: words.join(" ").to_lowercase(), place }
+    }
+}
+
+/// A key by which `web-3` comes before `web-10`: each number has its length before it.
+fn counted_order(name: &str) -> String {
+    let mut key = String::with_capacity(name.len() + 4);
+    let mut rest = name;
+    while let Some(first) = rest.chars().next() {
+        let length =
+            rest.find(|it: char| it.is_ascii_digit() != first.is_ascii_digit()).unwrap_or(rest.len());
+        let run;
+        (run, rest) = rest.split_at(length);
+        if first.is_ascii_digit() {
+            key.push_str(&format!("{length:02}"));
+        }
+        key.push_str(run);
+    }
+    key
 }
 
 impl Board {
-    async fn of(state: &ApiState, caller: &Caller) -> Result<Arc<Board>, Problem> {
-        // The task holds the lock, so a board is kept even if its request is dropped.
-        let mut newest = Arc::clone(&state.kept.boards.0).lock_owned().await;
-        let (state, reach) = (state.clone(), caller.reach.clone());
-        let made = tokio::task::spawn_blocking(move || {
-            let (began, applied) = (Instant::now(), state.store.read(|committed| committed.applied));
-            let board = match &*newest {
-                Some((board, until)) if board.state.applied == applied && began < *until => Arc::clone(board),
-                Some(_) | None => {
-                    let view = state.view.borrow().clone();
-                    let board = Arc::new(Board::whole(state.store.read(Clone::clone), view));
-                    let until = Instant::now() + (began.elapsed() * USED_TIMES_COST).min(AGE_MAX);
-                    Arc::clone(&newest.insert((board, until)).0)
-                }
-            };
-            drop(newest);
-            match reach {
-                Reach::Cluster => board,
-                Reach::Tenant { tenant, .. } => Arc::new(board.part(&tenant)),
+    async fn of(state: &ApiState, caller: &Caller, patience: Duration) -> Result<Arc<Board>, Problem> {
+        let failed = |error| Problem::broken(format!("cannot compute the overview: {error}"));
+        let usable =
+            move |state: &ApiState| state.kept.boards.usable(state.store.read(|it| it.applied), patience);
+        let board = match usable(state) {
+            Some(board) => board,
+            None => {
+                // The task holds the lock, so a board is kept even if its request is dropped.
+                let (alone, state) =
+                    (Arc::clone(&state.kept.boards.making).lock_owned().await, state.clone());
+                let make = move || {
+                    let _alone = alone;
+                    usable(&state).unwrap_or_else(|| state.kept.boards.make(&state))
+                };
+                tokio::task::spawn_blocking(make).await.map_err(failed)?
             }
-        });
-        made.await.map_err(|error| Problem::broken(format!("cannot compute the overview: {error}")))
+        };
+        match caller.reach.clone() {
+            Reach::Cluster => Ok(board),
+            Reach::Tenant { tenant, .. } => {
+                tokio::task::spawn_blocking(move || Arc::new(board.part(&tenant))).await.map_err(failed)
+            }
+        }
     }
 
     fn whole(state: ClusterState, view: Arc<View>) -> Board {
@@ -100,9 +160,10 @@ impl Board {
         let mut nodes: Vec<_> = state.nodes.values().map(|record| rows::node_entry(&state, record)).collect();
         let mut instances: Vec<_> =
             state.instances.values().map(|it| rows::instance_entry(&state, it)).collect();
-        nodes.sort_by_key(|entry| entry.condition.rank());
-        instances.sort_by_key(|entry| entry.condition.rank());
-        Board { state, view, coverage, covers, nodes, instances }
+        nodes.sort_by(|one, other| one.place.cmp(&other.place));
+        instances.sort_by(|one, other| one.place.cmp(&other.place));
+        let board = Board { state, view, coverage, covers, nodes, instances, protected: 0 };
+        Board { protected: board.instances.iter().filter(|entry| board.is_protected(entry)).count(), ..board }
     }
 
     fn facts(&self) -> Facts<'_> {

@@ -3,7 +3,7 @@
 use super::Board;
 use super::rows::{Condition, Why, failover_row, last_heard};
 use crate::api::answers::{MemberLine, not_judging};
-use policies::{InstanceId, NodeId, NodeRecord, NodeState, PlanId, Waiting, Wall};
+use policies::{InstanceId, MemberId, NodeId, NodeRecord, NodeState, PlanId, Waiting, Wall};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -11,12 +11,17 @@ use utoipa::ToSchema;
 /// Objects that one entry names; `count` says how many there are.
 const NAMED_MAX: usize = 10;
 
+/// What is wrong with each, and the next step.
+pub(super) type MemberConcerns = Vec<(MemberId, (String, String))>;
+
 /// Kinds of problems, the worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(in crate::api) enum ConcernCode {
     /// The responding member does not lead, so its answer may be out of date.
     NotActing,
+    /// After a restore or a recovery the records may be out of date, and nothing is moved. It stands for `disarmed`.
+    Unverified,
     /// Too many members abstain for any node to be judged.
     NotJudging,
     FailoverStuck,
@@ -29,8 +34,12 @@ pub(in crate::api) enum ConcernCode {
     Unseen,
     Unprotected,
     MemberSilent,
+    /// Anything else that `hactl status` says of a member.
+    Member,
     /// Anything else that `attention` in the status says of a node or an instance.
     Warning,
+    /// It was started, and is protected once it is up.
+    Starting,
     Fenced,
 }
 
@@ -59,6 +68,8 @@ pub(in crate::api) struct Concern {
     common: Vec<String>,
     /// Routes' last words that may help: `arm`, `approve`, `confirm-off`, `evacuate`, `release`.
     orders: Vec<&'static str>,
+    /// What to do, where the code does not tell.
+    next: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, ToSchema)]
@@ -76,9 +87,9 @@ impl Concern {
     fn new(code: ConcernCode, reason: Option<Why>) -> Concern {
         use ConcernCode::*;
         let severity = match code {
-            NotActing | NotJudging | FailoverStuck | Down | Disarmed => Severity::Critical,
-            Degraded | Unseen | Unprotected | MemberSilent | Warning => Severity::Warning,
-            FailoverRunning | Fenced => Severity::Info,
+            NotActing | Unverified | NotJudging | FailoverStuck | Down | Disarmed => Severity::Critical,
+            Degraded | Unseen | Unprotected | MemberSilent | Member | Warning => Severity::Warning,
+            FailoverRunning | Starting | Fenced => Severity::Info,
         };
         let orders = match (code, reason.as_ref().map(|why| why.code.as_str())) {
             (Disarmed, _) => vec!["arm"],
@@ -89,7 +100,17 @@ impl Concern {
             (Fenced, _) => vec!["release"],
             _ => vec![],
         };
-        Concern { code, severity, since: None, about: vec![], count: 0, reason, common: vec![], orders }
+        Concern {
+            code,
+            severity,
+            since: None,
+            about: vec![],
+            count: 0,
+            reason,
+            common: vec![],
+            orders,
+            next: None,
+        }
     }
 
     fn touching(mut self, touched: Touched) -> Concern {
@@ -115,9 +136,10 @@ impl Concern {
 
 impl Board {
     /// The worst first.
-    pub(super) fn concerns(&self, members: &[MemberLine]) -> Vec<Concern> {
+    pub(super) fn concerns(&self, members: &[MemberLine], of_members: MemberConcerns) -> Vec<Concern> {
         let mut told = BTreeSet::new();
         let mut all = self.of_cluster(members);
+        all.extend(self.of_members(members, of_members));
         all.extend(self.of_failovers(&mut told));
         all.extend(self.of_instances(&mut told));
         all.extend(self.of_nodes(&told));
@@ -134,14 +156,39 @@ impl Board {
         let doubt = not_judging(members).map(|text| Why::sentence("members_doubt", text));
         all.extend(doubt.map(|why| Concern::new(ConcernCode::NotJudging, Some(why))));
         let armed = &self.state.armed;
-        if !armed.armed {
+        if let Some(order) = self.state.unverified() {
+            let why = Why::sentence("unverified", order.reason.clone());
+            all.push(Concern { since: Some(order.at), ..Concern::new(ConcernCode::Unverified, Some(why)) });
+        } else if !armed.armed {
             let why = Why::of(&Waiting::Disarmed { reason: armed.order.reason.clone() });
             let since = Some(armed.order.at).filter(|at| at.0 > 0);
             all.push(Concern { since, ..Concern::new(ConcernCode::Disarmed, Some(why)) });
         }
-        all.extend(members.iter().filter(|it| !it.is_heard_by(self.view.member)).map(|member| {
-            Concern::new(ConcernCode::MemberSilent, None)
-                .touching(Touched { member: Some(member.id.0), ..Touched::default() })
+        all
+    }
+
+    fn of_members(&self, members: &[MemberLine], mut troubles: MemberConcerns) -> Vec<Concern> {
+        let about = |id: MemberId| Touched { member: Some(id.0), ..Touched::default() };
+        let newest = members.iter().filter_map(|member| member.supports_level).max();
+        let mut all = vec![];
+        for member @ MemberLine { id, .. } in members {
+            let mut add = |what: &str, next: &str| troubles.push((*id, (what.to_owned(), next.to_owned())));
+            if !member.voter {
+                let next =
+                    format!("repeat `hactl member add`, or withdraw it with `hactl member remove {}`", id.0);
+                add("is a learner and does not vote", &next);
+            } else if !member.is_heard_by(self.view.member) {
+                all.push(Concern::new(ConcernCode::MemberSilent, None).touching(about(*id)));
+            } else if let Some(doubt) = member.doubt.as_ref().filter(|_| not_judging(members).is_none()) {
+                add(doubt, "check the network between it and the nodes");
+            }
+            if member.supports_level.is_some() && member.supports_level < newest {
+                add("runs an older release", "upgrade it");
+            }
+        }
+        all.extend(troubles.into_iter().map(|(id, (what, next))| {
+            let concern = Concern::new(ConcernCode::Member, Some(Why::sentence("member", what)));
+            Concern { next: Some(next), ..concern }.touching(about(id))
         }));
         all
     }
@@ -181,6 +228,7 @@ impl Board {
                 Condition::Down => ConcernCode::Down,
                 Condition::Degraded => ConcernCode::Degraded,
                 Condition::Unknown => ConcernCode::Unseen,
+                Condition::Starting => ConcernCode::Starting,
                 // Its owner wants it so.
                 Condition::Off => {
                     told.insert(node.node.name.clone());
@@ -212,15 +260,22 @@ impl Board {
             let new = || Concern::new(ConcernCode::Warning, Some(Why::sentence("warning", text.clone())));
             warnings.entry(text.clone()).or_insert_with(new).add(touched, None, None);
         };
-        for (name, record) in self.state.nodes.iter().filter(|(name, _)| !told.contains(*name)) {
+        let untold = self.nodes.iter().filter(|entry| !told.contains(&entry.name));
+        for (name, record) in untold.filter_map(|entry| self.state.nodes.get_key_value(&entry.name)) {
             let touched = || Touched { node: Some(name.clone()), ..Touched::default() };
             let view = self.view.nodes.get(name);
-            let is_at_rest =
-                view.is_none_or(|view| view.waiting.iter().all(|why| *why == Waiting::Quarantined));
-            if matches!(record.state, NodeState::Quarantined { .. }) && is_at_rest && !record.must_stay_off()
-            {
-                fenced.add(touched(), None, None);
-                continue;
+            if let NodeState::Quarantined { unclean, .. } = &record.state {
+                let runs = |why: &Waiting| {
+                    matches!(why, Waiting::QuarantinedButOn { .. } | Waiting::QuarantinedButAlive { .. })
+                };
+                if let Some(why) = unclean.clone() {
+                    warn(Waiting::Unclean { why }.to_string(), touched());
+                    continue;
+                }
+                if !record.must_stay_off() && !view.is_some_and(|view| view.waiting.iter().any(runs)) {
+                    fenced.add(touched(), None, None);
+                    continue;
+                }
             }
             let probes =
                 view.filter(|_| self.state.instance_on(name).is_some()).map(|view| view.probe_warnings());

@@ -1,7 +1,6 @@
 //! One line for each node, instance and failover.
 
 use super::{Board, Entry};
-use crate::api::instance_power::Pause;
 use policies::*;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -51,14 +50,14 @@ pub(in crate::api) struct Why {
     #[schema(value_type = Option<Object>)]
     pub(super) values: Value,
     /// The same as a sentence.
-    text: String,
+    pub(in crate::api) text: String,
 }
 
 /// Spares that a reason names; a large cluster has a thousand that do not fit.
 const SPARES_NAMED_MAX: usize = 10;
 
 impl Why {
-    pub(super) fn of(reason: &Waiting) -> Why {
+    pub(in crate::api) fn of(reason: &Waiting) -> Why {
         let shortened;
         let reason = if let Waiting::NoFittingSpare { missing } = reason {
             shortened =
@@ -97,6 +96,9 @@ pub(in crate::api) struct NodeRow {
     failover: Option<PlanId>,
     /// The last BMC reading: `on`, `off`, `no answer`.
     power: Option<String>,
+    /// When its last heartbeat came, if it is judged to be silent.
+    #[schema(value_type = Option<u64>)]
+    silent_since: Option<Wall>,
     domains: BTreeMap<String, String>,
     reasons: Vec<Why>,
 }
@@ -169,10 +171,9 @@ fn node_condition(state: &ClusterState, record: &NodeRecord) -> Condition {
         (NodeState::Active { .. }, _) if state.running().any(is_target) => Condition::Moving,
         (NodeState::Active { .. }, verdict) => {
             let is_done = record.errands.last().is_some_and(|errand| errand.intent.is_done());
-            match (Pause::of(record), verdict) {
+            match (record.pause(), verdict) {
                 (Some(Pause::ShutDown), _) if is_done => Condition::Off,
                 (Some(Pause::ShutDown), _) => Condition::Stopping,
-                (Some(Pause::Starting), Verdict::Healthy) if is_done => Condition::Running,
                 (Some(Pause::Starting), _) => Condition::Starting,
                 (None, Verdict::Failed(_)) => Condition::Down,
                 (None, _) if record.maintenance.is_some() => Condition::Maintenance,
@@ -194,11 +195,7 @@ pub(super) fn node_entry(state: &ClusterState, record: &NodeRecord) -> Entry<Nod
     words.extend(state.instance_on(&node.name).map(|it| it.instance.name.to_string()));
     words.extend(pairs(&node.domains, '/').chain(pairs(&node.labels, '=')));
     words.extend(node.fencing.iter().map(FenceDevice::place).chain(node.identity.serial.clone()));
-    Entry {
-        name: node.name.clone(),
-        condition: node_condition(state, record),
-        text: words.join(" ").to_lowercase(),
-    }
+    Entry::new(node.name.clone(), node_condition(state, record), &words)
 }
 
 pub(super) fn instance_entry(state: &ClusterState, record: &InstanceRecord) -> Entry<InstanceId> {
@@ -213,7 +210,7 @@ pub(super) fn instance_entry(state: &ClusterState, record: &InstanceRecord) -> E
     };
     let mut words = vec![instance.name.to_string(), record.node.to_string(), record.policy.to_string()];
     words.extend(pairs(&instance.labels, '=').chain(instance.tenant.as_ref().map(ToString::to_string)));
-    Entry { name: instance.name.clone(), condition, text: words.join(" ").to_lowercase() }
+    Entry::new(instance.name.clone(), condition, &words)
 }
 
 /// When the members last heard a node on which they gave this evidence at this time.
@@ -259,6 +256,9 @@ impl Board {
             spare: own.and_then(|instance| self.spare_of(instance)),
             failover: plan.map(|plan| plan.id),
             power: self.facts().power_of(name),
+            silent_since: Some(last_heard(&record.evidence, record.judged)).filter(|at| {
+                *at < record.judged && matches!(record.verdict, Verdict::Gray | Verdict::Failed(_))
+            }),
             domains: record.node.domains.clone(),
             reasons: self.node_waits(record).iter().map(Why::of).collect(),
         })
@@ -291,7 +291,7 @@ impl Board {
         entry.condition != Condition::Down && self.covers.get(&entry.name).is_some_and(Result::is_ok)
     }
 
-    fn is_protected(&self, entry: &Entry<InstanceId>) -> bool {
+    pub(super) fn is_protected(&self, entry: &Entry<InstanceId>) -> bool {
         let is_watched = entry.condition != Condition::Unknown && self.view.not_acting.is_none();
         self.state.armed.armed && is_watched && self.has_spare(entry)
     }

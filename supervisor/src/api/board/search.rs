@@ -1,7 +1,7 @@
 //! Lists that are searched and paged at the member, so that their size does not depend on the cluster's.
 
 use super::rows::{Condition, FailoverRow, InstanceRow, NodeRow, failover_row};
-use super::{Board, Entry};
+use super::{AGE_FOR_SEARCH_MAX, Board, Entry, counted_order};
 use crate::api::read::facts;
 use crate::api::{ApiState, Problem};
 use crate::auth::Caller;
@@ -11,7 +11,8 @@ use axum::{Extension, Json};
 use policies::{LogIndex, NodeId, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
 
 const ROWS_USUAL: usize = 50;
@@ -48,6 +49,9 @@ pub(in crate::api) struct Page<Row> {
     pub(super) matched: usize,
     /// How many are in each condition, whether they match or not.
     counts: BTreeMap<Condition, usize>,
+    /// Only of instances: how many would fail over by themselves, whether they match or not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    protected: Option<usize>,
     pub(super) rows: Vec<Row>,
     /// For `after`; `null` on the last page.
     pub(super) next: Option<String>,
@@ -88,6 +92,10 @@ impl Search {
         self.limit.unwrap_or(ROWS_USUAL).clamp(1, ROWS_MAX)
     }
 
+    async fn board(&self, state: &ApiState, caller: &Caller) -> Result<Arc<Board>, Problem> {
+        Board::of(state, caller, if self.q.is_empty() { Duration::ZERO } else { AGE_FOR_SEARCH_MAX }).await
+    }
+
     fn words(&self) -> impl Iterator<Item = &str> {
         self.q.split_whitespace().take(WORDS_MAX)
     }
@@ -101,7 +109,7 @@ impl Search {
 }
 
 impl Board {
-    pub(super) fn page<Id: Display, Row>(
+    pub(super) fn page<Id, Row>(
         &self,
         entries: &[Entry<Id>],
         search: &Search,
@@ -111,17 +119,16 @@ impl Board {
         if let Some(name) = &search.name {
             hits.retain(|entry| entry.text.split(' ').next() == Some(name));
         }
-        // It sorts as the list does, so it keeps its place when its row is gone.
-        let place = |entry: &Entry<Id>| format!("{:02}-{}", entry.condition.rank(), entry.name);
-        let first = search.after.as_ref().map_or(0, |after| hits.partition_point(|it| place(it) <= *after));
+        let first = search.after.as_ref().map_or(0, |after| hits.partition_point(|it| it.place <= *after));
         let end = hits.len().min(first + search.limit());
         let shown = hits.get(first..end).unwrap_or_default();
         Page {
             index: self.state.applied,
             matched: hits.len(),
             counts: counts(entries),
+            protected: None,
             rows: shown.iter().filter_map(|entry| row(self, entry)).collect(),
-            next: shown.last().filter(|_| end < hits.len()).map(|entry| place(entry)),
+            next: shown.last().filter(|_| end < hits.len()).map(|entry| entry.place.clone()),
         }
     }
 
@@ -137,6 +144,7 @@ impl Board {
         let is_named = |rack: &str| search.name.as_deref() == Some(rack);
         let in_trouble = |nodes: &[&Entry<NodeId>]| nodes.first().is_some_and(|it| it.condition.is_trouble());
         let mut racks: Vec<_> = racks.into_iter().collect();
+        racks.sort_by_cached_key(|(rack, _)| counted_order(rack));
         if !all_fit {
             racks.sort_by_key(|(rack, nodes)| (!is_named(rack), !in_trouble(nodes)));
         }
@@ -145,7 +153,7 @@ impl Board {
             let unfolds = all_fit || is_named(rack) || in_trouble(&nodes) || !search.q.is_empty();
             let shown = nodes.iter().take(if unfolds { room } else { 0 });
             let mut rows: Vec<_> = shown.filter_map(|entry| self.node_row(entry)).collect();
-            rows.sort_by(|one, other| one.name.cmp(&other.name));
+            rows.sort_by_cached_key(|row| counted_order(row.name.as_str()));
             room -= rows.len();
             let spares = nodes.iter().filter(|entry| entry.condition == Condition::Spare).count();
             RackRow { name: rack.to_owned(), nodes: nodes.len(), spares, rows }
@@ -154,6 +162,7 @@ impl Board {
             index: self.state.applied,
             matched,
             counts: counts(&self.nodes),
+            protected: None,
             rows: rows.collect(),
             next: None,
         }
@@ -167,7 +176,8 @@ pub(in crate::api) async fn nodes(
     Extension(caller): Extension<Caller>,
     asked: Asked,
 ) -> Result<Json<Page<NodeRow>>, Problem> {
-    let (search, board) = (read(asked)?, Board::of(&state, &caller).await?);
+    let search = read(asked)?;
+    let board = search.board(&state, &caller).await?;
     Ok(Json(board.page(&board.nodes, &search, Board::node_row)))
 }
 
@@ -178,8 +188,12 @@ pub(in crate::api) async fn instances(
     Extension(caller): Extension<Caller>,
     asked: Asked,
 ) -> Result<Json<Page<InstanceRow>>, Problem> {
-    let (search, board) = (read(asked)?, Board::of(&state, &caller).await?);
-    Ok(Json(board.page(&board.instances, &search, Board::instance_row)))
+    let search = read(asked)?;
+    let board = search.board(&state, &caller).await?;
+    Ok(Json(Page {
+        protected: Some(board.protected),
+        ..board.page(&board.instances, &search, Board::instance_row)
+    }))
 }
 
 /// Searches nodes and groups them by rack: at most 200 racks, with 150 nodes unfolded. It has no further pages.
@@ -189,7 +203,8 @@ pub(in crate::api) async fn racks(
     Extension(caller): Extension<Caller>,
     asked: Asked,
 ) -> Result<Json<Page<RackRow>>, Problem> {
-    let (search, board) = (read(asked)?, Board::of(&state, &caller).await?);
+    let search = read(asked)?;
+    let board = search.board(&state, &caller).await?;
     Ok(Json(board.racks(&search)))
 }
 
@@ -220,6 +235,7 @@ pub(in crate::api) async fn failovers(
             index: facts.state.applied,
             matched: hits.len(),
             counts: BTreeMap::new(),
+            protected: None,
             next: left.next().and(shown.last()).map(|plan| plan.id.to_string()),
             rows: shown.iter().map(|plan| failover_row(facts.state, facts.view, plan)).collect(),
         }

@@ -1,9 +1,9 @@
 //! The first page in one answer.
 
-use super::Board;
-use super::problems::Concern;
+use super::problems::{Concern, MemberConcerns};
 use super::rows::{Condition, FailoverRow, failover_row};
 use super::search::counts;
+use super::{Board, counted_order};
 use crate::api::answers::MemberLine;
 use crate::api::{ApiState, Problem, members};
 use crate::auth::Caller;
@@ -12,6 +12,7 @@ use axum::{Extension, Json};
 use policies::{Armed, Held, LogIndex, MemberId, Wall};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::time::Duration;
 use utoipa::ToSchema;
 
 /// With these limits the answer is a few kilobytes for a cluster of any size.
@@ -66,17 +67,19 @@ pub(in crate::api) async fn overview(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Summary>, Problem> {
-    let (board, members) = (Board::of(&state, &caller).await?, members::lines(&state));
-    let summary = tokio::task::spawn_blocking(move || board.summary(members)).await;
+    let board = Board::of(&state, &caller, Duration::ZERO).await?;
+    let summary = move || board.summary(members::lines(&state), members::concerns(&state, board.facts()));
+    let summary = tokio::task::spawn_blocking(summary).await;
     summary.map(Json).map_err(|error| Problem::broken(format!("cannot compute the overview: {error}")))
 }
 
 impl Board {
-    pub(super) fn summary(&self, members: Vec<MemberLine>) -> Summary {
-        let problems = self.concerns(&members);
-        let (covered, uncovered): (Vec<_>, Vec<_>) =
-            self.coverage.losses.iter().partition(|(_, loss)| loss.is_covered());
-        let losses = uncovered.iter().chain(&covered).take(LOSSES_MAX).map(|(domain, loss)| LossRow {
+    pub(super) fn summary(&self, members: Vec<MemberLine>, of_members: MemberConcerns) -> Summary {
+        let problems = self.concerns(&members, of_members);
+        let mut losses = Vec::from_iter(&self.coverage.losses);
+        losses.sort_by_cached_key(|(domain, loss)| (loss.is_covered(), counted_order(domain)));
+        let losses_covered = losses.iter().filter(|(_, loss)| loss.is_covered()).count();
+        let losses = losses.iter().take(LOSSES_MAX).map(|(domain, loss)| LossRow {
             domain: (*domain).clone(),
             instances: loss.spares.len(),
             without_spare: loss.spares.values().filter(|spare| spare.is_none()).count(),
@@ -96,7 +99,7 @@ impl Board {
             problems: problems.into_iter().take(PROBLEMS_MAX).collect(),
             losses: losses.collect(),
             losses_total: self.coverage.losses.len(),
-            losses_covered: covered.len(),
+            losses_covered,
             failovers: last.map(|plan| failover_row(&self.state, &self.view, plan)).collect(),
         }
     }

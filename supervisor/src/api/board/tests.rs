@@ -1,7 +1,7 @@
 use super::search::Search;
 use super::*;
 use crate::story::{Story, calm, mid_failover, name, node_described};
-use policies::{Cause, Command, Documents, Evidence, Step, Verdict};
+use policies::{Cause, Command, Documents, Event, Evidence, Level, MemberId, Step, Verdict};
 use serde_json::{Value, json};
 
 fn board(story: &Story) -> Board {
@@ -9,11 +9,11 @@ fn board(story: &Story) -> Board {
 }
 
 fn problems(story: &Story) -> Value {
-    serde_json::to_value(board(story).summary(vec![])).unwrap()["problems"].clone()
+    serde_json::to_value(board(story).summary(vec![], vec![])).unwrap()["problems"].clone()
 }
 
 fn fail(story: &mut Story, node: &str, why: Waiting) {
-    let (verdict, evidence) = (Verdict::Failed(Cause::Silent), Evidence::default());
+    let (verdict, evidence) = (Verdict::Failed(Cause::Silent), Evidence { dead: 2, ..Evidence::default() });
     story.leads(60, Step::Judge { node: name(node), verdict, evidence });
     story.leads(60, Step::Withhold { node: name(node), why });
 }
@@ -116,7 +116,16 @@ fn a_refusal_keeps_its_evidence_after_the_node_is_back() {
         Step::Judge { node: name("n1"), verdict: Verdict::Healthy, evidence: Evidence::default() },
     );
     let [record] = &refusals::records(&story.events)[..] else { panic!("{:?}", story.events) };
-    assert_eq!(record.reasons, [hold().to_string(), "no spare left".to_owned()]);
+    let reasons = |record: &refusals::RefusalRecord| {
+        Vec::from_iter(record.reasons.iter().map(|it| it.reason.text.clone()))
+    };
+    assert_eq!(reasons(record), [hold().to_string(), "no spare left".to_owned()]);
+    assert_eq!((&*record.id, &record.evidence["dead"]), ("9-n1", &json!(2)));
+    // As release f055d52 stored them.
+    let stored = |it: &Event| json!({ "index": it.index, "at": it.at, "about": it.about, "text": it.text });
+    let old: Vec<Event> = serde_json::from_value(story.events.iter().map(stored).collect()).unwrap();
+    let [old] = &refusals::records(&old)[..] else { panic!("{old:?}") };
+    assert_eq!((reasons(old), &old.verdict, old.end.is_some()), (reasons(record), &record.verdict, true));
     assert!(record.verdict.as_ref().unwrap().starts_with("n1 is judged failed"));
     assert!(record.end.as_ref().unwrap().text.starts_with("n1 is judged healthy"));
 }
@@ -127,4 +136,49 @@ fn a_failover_ends_a_refusal() {
     fail(&mut held, "n1", hold());
     held.events.extend(moved.events.into_iter().filter(|event| event.text.starts_with("failover f9")));
     assert_eq!(refusals::records(&held.events)[0].end.as_ref().unwrap().index.0, 9);
+}
+
+#[test]
+fn a_refusal_lists_the_gates_behind_the_first_closed_one_too() {
+    let mut story = calm();
+    story.state.policies.get_mut(&name("quick")).unwrap().policy.acting.mode = policies::Mode::Shadow;
+    fail(&mut story, "n1", hold());
+    let gates = refusals::records(&story.events)[0].reasons[0].gates.clone();
+    let open =
+        Vec::from_iter(gates.as_array().unwrap().iter().map(|it| format!("{} {}", it["name"], it["open"])));
+    assert_eq!(
+        open.join(", ").replace('"', ""),
+        "armed true, maintenance true, hold false, fences_in_flight true, fences_per10_min null, starting null, spare null, mode false"
+    );
+}
+
+#[test]
+fn numbers_in_names_sort_by_their_value() {
+    let mut names = ["web-10", "web", "web-3b", "web-3", "é2", "db-2-10", "db-2-9", "db-11-1"];
+    names.sort_by_key(|name| counted_order(name));
+    assert_eq!(names, ["db-2-9", "db-2-10", "db-11-1", "web", "web-3", "web-3b", "web-10", "é2"]);
+}
+
+#[test]
+fn unverified_records_and_members_concerns_are_problems() {
+    let mut story = calm();
+    story.state.level = Level::PROOFS;
+    story.then(5, "restore", Command::Distrust { reason: "restored".into() });
+    let old_copy = (MemberId(2), crate::concerns::words(MemberId(2), &raft_store::Concern::OldCopy));
+    let problems =
+        serde_json::to_value(board(&story).summary(vec![], vec![old_copy])).unwrap()["problems"].take();
+    let [unverified, member] = &problems.as_array().unwrap()[..] else { panic!("{problems}") };
+    assert_eq!((&unverified["code"], &unverified["orders"]), (&json!("unverified"), &json!([])));
+    assert_eq!((&member["code"], &member["about"][0]["member"]), (&json!("member"), &json!(2)));
+    assert!(member["next"].as_str().unwrap().starts_with("start every other voter"));
+}
+
+#[test]
+fn an_instance_that_is_starting_needs_nobody() {
+    let mut story = calm();
+    story.state.level = Level::PROOFS;
+    let (pause, reason) = (policies::Pause::Starting, "mains are back".into());
+    story.then(5, "admin", Command::Pause { node: name("n1"), pause, reason, until: None });
+    let starting = &problems(&story)[0];
+    assert_eq!((&starting["code"], &starting["severity"]), (&json!("starting"), &json!("info")));
 }

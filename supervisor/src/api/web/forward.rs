@@ -42,12 +42,12 @@ impl Forward {
         &self,
         method: Method,
         url: &str,
-        shown: HeaderValue,
+        headers: HeaderMap,
         body: Bytes,
     ) -> Result<Response, Problem> {
         let later = |error| Problem::new(Code::NotYet, format!("{error}; nothing was changed"), "try again");
         let reads = method.is_safe();
-        let sent = self.http.request(method, url).header(header::AUTHORIZATION, shown).body(body).send();
+        let sent = self.http.request(method, url).headers(headers).body(body).send();
         let limit = Duration::from_millis(self.state.config.api.request_time_max.0);
         let answer = match tokio::time::timeout(limit, sent).await {
             Ok(Ok(answer)) => answer,
@@ -63,7 +63,12 @@ impl Forward {
                 "copy the token's entry to every member's tokens.toml, and check that all members run this release",
             )),
             status => {
-                let kept = [header::CONTENT_TYPE, header::CACHE_CONTROL, crate::api::CONSOLE_HOW];
+                let kept = [
+                    header::CONTENT_TYPE,
+                    header::CONTENT_ENCODING,
+                    header::CACHE_CONTROL,
+                    crate::api::CONSOLE_HOW,
+                ];
                 let headers =
                     kept.into_iter().filter_map(|it| Some((it.clone(), answer.headers().get(it)?.clone())));
                 let headers: HeaderMap = headers.collect();
@@ -93,12 +98,15 @@ pub(super) async fn in_session(
         return Err(Problem::new(Code::TooLarge, error, "use hactl"));
     };
     let method = head.method.clone();
+    let mut passed_on = HeaderMap::from_iter([(header::AUTHORIZATION, shown)]);
+    passed_on
+        .extend(head.headers.get(header::ACCEPT_ENCODING).map(|it| (header::ACCEPT_ENCODING, it.clone())));
     let mut response = next.run(Request::from_parts(head, Body::from(body.clone()))).await;
     if response.status() == StatusCode::TEMPORARY_REDIRECT
         && let Some(url) = response.headers().get(header::LOCATION).and_then(|url| url.to_str().ok())
     {
         let url = url.to_owned();
-        response = forward.ask_leader(method, &url, shown, body).await?;
+        response = forward.ask_leader(method, &url, passed_on, body).await?;
     }
     if let Some(session) = session.renewed(now).filter(|_| response.status().is_success()) {
         response.headers_mut().insert(header::SET_COOKIE, session.cookie(seal)?);

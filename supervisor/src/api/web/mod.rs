@@ -30,6 +30,8 @@ pub enum WebError {
     Tls(TlsError),
     #[error("cannot set up the client that asks the leader")]
     Client(#[source] reqwest::Error),
+    #[error("cannot compress the page's files")]
+    Files(#[source] std::io::Error),
 }
 
 /// What the console's listener serves, and with which certificate. `api` is the API's router.
@@ -46,7 +48,7 @@ pub(crate) fn console(
         .route_layer(middleware::from_fn_with_state(state.clone(), limit_time))
         .route_layer(DefaultBodyLimit::max(forward::BODY_BYTES_MAX))
         .with_state(state)
-        .merge(page::router())
+        .merge(page::router().map_err(WebError::Files)?)
         .fallback_service(api.layer(middleware::from_fn_with_state(forward, forward::in_session)))
         .layer(middleware::map_response(guarded));
     Ok((tls::console_server(home).map_err(WebError::Tls)?, router))

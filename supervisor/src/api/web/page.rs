@@ -3,10 +3,14 @@
 //! Browsers ask again each time, so an upgraded member never shows an old page with a new API.
 
 use super::POLICY;
+use crate::api::gzip;
 use axum::Router;
+use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
+use flate2::Compression;
+use std::io;
 
 macro_rules! files {
     ($($name:literal)*) => { &[$(($name, include_bytes!(concat!("../../../console/", $name)))),*] };
@@ -14,13 +18,13 @@ macro_rules! files {
 
 const FILES: &[(&str, &[u8])] = files![
     "index.html" "style.css" "icon.svg" "app.js" "api.js" "dom.js" "words.js" "live.js" "orders.js" "parts.js"
-    "pages.js" "sign-in.js" "overview.js" "map.js" "lists.js" "failovers.js" "waterfall.js" "instance.js" "node.js"
+    "sign-in.js" "overview.js" "map.js" "lists.js" "failovers.js" "waterfall.js" "instance.js" "node.js"
     "events.js" "policies.js" "terminal/index.html" "terminal/terminal.js" "terminal/xterm.mjs"
     "terminal/xterm.css" "terminal/LICENSE"
 ];
 
-pub(super) fn router() -> Router {
-    FILES.iter().fold(Router::new(), |router, &(name, bytes)| {
+pub(super) fn router() -> io::Result<Router> {
+    FILES.iter().try_fold(Router::new(), |router, &(name, bytes)| {
         let kind = match name.rsplit_once('.').map(|(_, ending)| ending) {
             Some("html") => "text/html; charset=utf-8",
             Some("css") => "text/css; charset=utf-8",
@@ -33,20 +37,26 @@ pub(super) fn router() -> Router {
             "terminal/index.html" => POLICY.replace("style-src 'self'", "style-src 'self' 'unsafe-inline'"),
             _ => POLICY.to_owned(),
         };
-        let tag = format!("\"{}\"", blake3::hash(bytes));
+        // Weak, because both encodings have it.
+        let tag = format!("W/\"{}\"", blake3::hash(bytes));
+        let packed = Bytes::from(gzip::compressed(bytes, Compression::default())?);
         let headers = [
             (header::CONTENT_TYPE, kind.to_owned()),
             (header::CONTENT_SECURITY_POLICY, policy),
             (header::CACHE_CONTROL, "no-cache".to_owned()),
+            (header::VARY, "accept-encoding".to_owned()),
             (header::ETAG, tag.clone()),
         ];
         let answer = move |asked: HeaderMap| async move {
             match asked.get(header::IF_NONE_MATCH).is_some_and(|known| *known == *tag) {
                 true => (StatusCode::NOT_MODIFIED, headers).into_response(),
+                false if gzip::is_accepted(&asked) => {
+                    (headers, [(header::CONTENT_ENCODING, "gzip")], packed).into_response()
+                }
                 false => (headers, bytes).into_response(),
             }
         };
-        router.route(&format!("/{}", name.trim_end_matches("index.html")), get(answer))
+        Ok(router.route(&format!("/{}", name.trim_end_matches("index.html")), get(answer)))
     })
 }
 
