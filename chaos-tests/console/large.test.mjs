@@ -36,6 +36,17 @@ test('a large cluster', async (t) => {
     assert.deepEqual(await names(), ['bm-9001']);
   });
 
+  await step('large answers are compressed for those who accept it', async () => {
+    const [rows, packed, plain] = await page.run(async () => {
+      performance.clearResourceTimings();
+      const { rows: all } = await (await fetch('/v1/search/nodes?limit=500')).json();
+      const [{ encodedBodySize, decodedBodySize }] = performance.getEntriesByName(`${location.origin}/v1/search/nodes?limit=500`);
+      return [all.length, encodedBodySize, decodedBodySize];
+    });
+    assert.ok(rows === 500 && packed > 0 && packed * 5 < plain, `${packed} of ${plain} bytes`);
+    assert.equal((await cluster.api('/v1/search/nodes?limit=500')).rows.length, 500);
+  });
+
   await step('a folded rack opens', async () => {
     await page.visit('map');
     await page.click('.minis button');

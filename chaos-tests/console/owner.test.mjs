@@ -18,7 +18,7 @@ test('an owner’s console', async (t) => {
   const serial = { typed: '' };
   const port = createServer((socket) => { serial.socket = socket.on('data', (text) => { serial.typed += text; }).unref(); }).listen(0, HOST).unref();
   await once(port, 'listening');
-  const limits = ['takeover.start_deadline', 'takeover.step_deadline', 'takeover.kexec_max', 'fencing.power_effect_max', 'fencing.provider_effect_max', 'fencing.level_deadline'];
+  const limits = ['takeover.step_deadline', 'takeover.kexec_max', 'fencing.power_effect_max', 'fencing.provider_effect_max', 'fencing.level_deadline'];
   await cluster.hactl('policy', 'set', 'cautious', ...limits.map((key) => `${key}=8s`), 'backups.kept=2', 'detection.gray_after=5s', '--reason', 'short waits');
   await cluster.startRack({ machines: 4, spares: 1, bmc: 'ipmi_sim', prepare() {
     cluster.describe('rack.toml', 'node-1', `serial = "${HOST}:${port.address().port}"`);
@@ -44,6 +44,7 @@ test('an owner’s console', async (t) => {
 
   await step('an owner sees which servers are protected, but not by which spare', async () => {
     await page.shows('2 servers');
+    await page.shows('Your servers are protected', 'h1');
     assert.match(await hactl('ann', 'instance', 'list'), /^NAME.*\nweb-1 .*\nweb-3 .*\n$/);
     await page.visit('instances/web-1');
     await page.shows('It is protected');
@@ -81,9 +82,24 @@ test('an owner’s console', async (t) => {
     await until('the cluster has judged the node', async () => (await cluster.api('/v1/nodes/node-1')).record.withheld?.maintenance);
     assert.equal((await ask('ann', '/v1/instances/web-1/evacuate', { reason: 'x' })).status, 409);
     await page.order('start', 'needed again');
-    await page.shows('is protected again from');
     await page.shows('It is protected:');
     assert.deepEqual([await life('node-1'), await cluster.api('/v1/failovers')], ['running', []]);
+    await page.shows('web-1 is up again', '.hist');
+  });
+
+  await step('a cold start ends its maintenance in the same way', async () => {
+    await cluster.hactl('disarm', '--reason', 'power cut');
+    await cluster.hactl('node', 'maintenance', 'on', 'node-3', '--reason', 'power cut', '--force');
+    await cluster.hactl('node', 'power', 'off', 'node-3', '--reason', 'power cut', '--yes', 'node-3', '--wait');
+    await until('its power is read', async () => (await cluster.api('/v1/search/nodes?name=node-3')).rows[0].power === 'off');
+    await cluster.hactl('node', 'maintenance', 'off', 'node-3');
+    await page.visit('instances');
+    await page.shows('1 of your 2 servers is down', 'h1');
+    await page.scene('owner-down');
+    assert.match(await cluster.hactl('instance', 'cold-start', '--all', '--reason', 'mains are back', '--pause', '10ms'), /web-3 is up on node-3/);
+    await cluster.hactl('arm', '--reason', 'mains are back');
+    await page.shows('Your servers are protected', 'h1');
+    await page.visit('instances/web-1');
   });
 
   await step('restarts and backups are in the history', async () => {
@@ -115,7 +131,7 @@ test('an owner’s console', async (t) => {
 
   await step('nothing of another’s is shown, sent or ordered', async () => {
     await page.visit('nodes/node-2');
-    await page.shows('Your servers', 'h1');
+    await page.shows('2 of your 2 servers are not protected', 'h1');
     const all = (await Promise.all(sent)).join();
     assert.match(all, /web-3.*new kernel/s);
     assert.doesNotMatch(all + await page.text(), OTHERS);
@@ -124,6 +140,8 @@ test('an owner’s console', async (t) => {
       const [others, nobodys] = await Promise.all(['web-2', 'web-9'].map((name) => ask('ann', `/v1/instances/${name}${route}`, body)));
       assert.deepEqual([others.status, others.text.replace('web-2', 'web-9')], [404, nobodys.text], route);
     }
+    const { index } = (await ask('bob', '/v1/instances/web-2/power')).json.orders[0];
+    assert.deepEqual([(await ask('bob', `/v1/orders/${index}`)).status, (await ask('ann', `/v1/orders/${index}`)).status], [200, 404]);
     const status = (path) => page.run((it) => fetch(it).then((response) => response.status), path);
     for (const path of ['/v1/overview', '/v1/search/nodes', '/v1/search/racks', '/v1/refusals', '/v1/nodes/node-1/console']) assert.equal(await status(path), 403, path);
     assert.equal((await ask('tom', '/v1/instances/web-1/shutdown', { reason: 'x' })).status, 403);

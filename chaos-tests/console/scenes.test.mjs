@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import test from 'node:test';
 import { audit, findings } from './audit.mjs';
-import { Cluster, consoleOf } from './cluster.mjs';
+import { Cluster, apiOf, consoleOf } from './cluster.mjs';
 import { until } from './support.mjs';
 
 const HTML = '<img src=x onerror=alert(1)><b>bold</b>';
@@ -14,11 +14,13 @@ test('an operator’s console', async (t) => {
   const follower = async () => (await cluster.leader()) % 3 + 1;
   const eventsWith = async (words) => (await cluster.api(`/v1/events?q=${words}`)).events.length;
   const focus = () => page.run(() => document.activeElement.dataset.order ?? (document.activeElement.id || document.activeElement.tagName));
+  const mayOrder = () => page.run(() => [...document.querySelectorAll('[data-order]')].some((it) => !it.disabled));
   let served = await follower();
   let page = await cluster.operator(served);
 
   await step('a new cluster says how to begin', async () => {
     await page.shows('Nothing is protected yet', 'h1');
+    assert.doesNotMatch(await page.text('.todo'), /Add .* member/);
     await page.scene('new');
     await audit(page, '', 'map', 'nodes', 'instances', 'failovers', 'nodes/none', 'no/such/page');
   });
@@ -46,9 +48,20 @@ test('an operator’s console', async (t) => {
     await page.shows(HTML);
   });
 
+  await step('the first paint waits for one round of requests, and files are compressed', async () => {
+    await page.load(`${consoleOf(served)}/?first`);
+    await page.shows('All 11 running instances are protected', 'h1');
+    const loaded = await page.run(() => performance.getEntriesByType('resource').map((it) => it.toJSON()));
+    const named = (name) => loaded.filter((it) => it.name.endsWith(name));
+    assert.deepEqual([named('/v1/session').map((it) => it.initiatorType), named('/v1/overview')[0].initiatorType], [['link'], 'link']);
+    const { headers } = await cluster.request(`${consoleOf(served)}/style.css`, { headers: { 'accept-encoding': 'gzip' } });
+    assert.equal(headers['content-encoding'], 'gzip');
+  });
+
   await step('by keyboard alone', async () => {
     await page.load(`${consoleOf(served)}/?again#/nodes`);
     await page.shows('14 nodes');
+    assert.match(await page.text('tbody'), /node-9\s.*node-10\s/s);
     await page.press('Tab');
     assert.equal(await focus(), 'skip');
     await page.press('Enter');
@@ -86,6 +99,8 @@ test('an operator’s console', async (t) => {
     await page.visit('policies/cautious');
     await page.fill('[id="spares.labels"]', 'pool=gold');
     await page.shows('11 instances would lose protection', '#preview');
+    const { json } = await cluster.request(`${apiOf(await cluster.leader())}/v1/policies/cautious/plan`, { method: 'POST', admin: true, body: { changes: [['spares.labels', 'pool=gold']], reason: '' } });
+    assert.deepEqual(json.unprotected.map((it) => [it.reason.code, it.instances.length]), [['no_fitting_spare', 11]]);
     await page.scene('policy');
     await audit(page, null);
     await page.fill('[id="detection.gray_after"]', 'soon');
@@ -161,9 +176,10 @@ test('an operator’s console', async (t) => {
     await Promise.all(nodes.map((node) => cluster.rack('thaw', node)));
     await page.shows('node-4 is not waiting any more', 'h1');
     await page.visit('failovers');
-    await page.shows('node-4: automatic fencing is on hold', '.records');
-    await page.click('.records summary');
-    await page.shows('is judged failed', '.records');
+    await page.click('a[href^="#/refusals/"][href$="-node-4"]');
+    await page.shows('web-4 was not moved off node-4', 'h1');
+    for (const text of ['node-4 is running', 'the safety limit is 3', 'failover on? Yes', '(3 in all at most)? No', 'spare fit? Not checked', 'no heartbeat for']) await page.shows(text);
+    await page.scene('refusal');
     await audit(page, null);
   });
 
@@ -186,6 +202,8 @@ test('an operator’s console', async (t) => {
     await page.press('Escape');
     await page.shows('Not live', '#live');
     await page.shows('This member sees no working leader', 'h1');
+    await page.shows('Not working', '.facts');
+    assert.equal(await mayOrder(), false);
     await page.scene('no-leader');
     await audit(page, null);
     await cluster.startMember(third);
@@ -196,7 +214,7 @@ test('an operator’s console', async (t) => {
     await page.shows('Automatic failover is switched off');
     await page.visit('events');
     await page.shows('only-once');
-    assert.equal((await page.text('main')).split('admin disarmed the cluster').length - 1, 1);
+    assert.equal((await page.text('main')).split('admin switched automatic failover off').length - 1, 1);
     await cluster.startMember(leader);
   });
 
@@ -207,6 +225,8 @@ test('an operator’s console', async (t) => {
     await cluster.stop(`m${served}`);
     await page.shows('Not live. This member does not answer', '#banner');
     await page.shows('Automatic failover is switched off', 'main');
+    await page.shows('node-1 and node-2 are fenced');
+    assert.equal(await mayOrder(), false);
     await page.scene('connection-lost');
     await audit(page, null);
     await page.click('#banner a');

@@ -7,8 +7,9 @@ import * as http from 'node:http';
 import * as https from 'node:https';
 import { json } from 'node:stream/consumers';
 import test from 'node:test';
+import { createGunzip } from 'node:zlib';
 import { audit } from './audit.mjs';
-import { Cluster, HOST, apiOf, consoleOf } from './cluster.mjs';
+import { Cluster, HOST, apiOf, consoleOf, crowd } from './cluster.mjs';
 import { ROOT, until } from './support.mjs';
 
 async function listen(t, server) {
@@ -96,7 +97,7 @@ test('sessions', async (t) => {
     const [response] = await once(https.get(`${at}/v1/events/follow`, { headers, ca: cluster.read('m1/ca.pem') }), 'response');
     let seen = '';
     for await (const part of response) if ((seen += part).includes('missed') && seen.includes('event: alive')) break;
-    assert.match(seen, new RegExp(`^id: ${index + 1}\ndata: \\{.*missed"\\}\n\n`, 'm'));
+    assert.match(seen, new RegExp(`^id: ${index + 1}\ndata: \\{.*"code":"disarmed".*missed.*\\}\n\n`, 'm'));
     assert.doesNotMatch(seen, /forwarded/);
   });
 
@@ -150,6 +151,13 @@ test('sessions', async (t) => {
     await page.close();
   });
 
+  await step('a follower passes a compressed answer on', async () => {
+    await cluster.apply(crowd(200));
+    const headers = { cookie: await cookieOf(await cluster.token('tom', 'reader')), 'accept-encoding': 'gzip' };
+    const [response] = await once(https.get(`${at}/v1/nodes`, { headers, ca: cluster.read('m1/ca.pem'), agent: false }), 'response');
+    assert.deepEqual([response.headers['content-encoding'], (await json(response.pipe(createGunzip()))).length], ['gzip', 200]);
+  });
+
   await step('guessing is limited and logged, and no secret is', async () => {
     const statuses = [];
     for (let guess = 0; guess < 11; guess++) statuses.push((await signIn({ token: 'hat_guess' })).status);
@@ -167,5 +175,17 @@ test('sessions', async (t) => {
     const [response] = await once(https.get(at, { ca: cluster.read('m1/ca.pem'), agent: false }), 'response');
     assert.equal(response.socket.getPeerCertificate().subject.CN, `member-${3 - follower}`);
     response.resume();
+  });
+
+  await step('after a recovery the overview asks for a verification, and offers no arming', async () => {
+    const survivor = 3 - follower;
+    for (const id of cluster.ids) await cluster.stop(`m${id}`, 'SIGTERM');
+    await cluster.run('ha-supervisord', ['recover', '--dir', `m${survivor}`, '--gone', follower]);
+    await cluster.startMember(survivor);
+    const page = await cluster.operator(survivor);
+    await page.shows('Nothing is protected until the records are verified', 'h1');
+    await page.shows('hactl verify', '.todo');
+    assert.equal(await page.run(() => document.querySelector('[data-order=arm]')), null);
+    await page.scene('unverified');
   });
 });

@@ -17,7 +17,7 @@ export const session = {
   leaderless: null,
 };
 export const isOwner = () => session.me.project !== null;
-export const mayOrder = () => session.me.role === 'operator';
+export const mayOrder = () => session.me.role !== 'reader';
 
 export async function send(method, path, body) {
   const request = { method, signal: AbortSignal.timeout(WAIT_MAX_MS) };

@@ -7,9 +7,13 @@ import { follow } from './live.js';
 import { problemText } from './orders.js';
 import { overviewPage, verdict } from './overview.js';
 import { crumb, head } from './parts.js';
-import { cap, clock } from './words.js';
+import { cap, clock, sum } from './words.js';
 
-const later = (page) => async (name, chosen) => (await import('./pages.js'))[page](name, chosen);
+/** The modules that the first paint of the overview does not wait for. All are asked for at once, so none waits for another. */
+const LATER = ['events', 'failovers', 'instance', 'lists', 'map', 'node', 'policies', 'waterfall'];
+let modules;
+const loadPages = () => (modules ??= Promise.all(LATER.map((name) => import(`./${name}.js`))).then((all) => Object.assign({}, ...all)));
+const later = (page) => async (name, chosen) => (await loadPages())[page](name, chosen);
 
 const PAGES = new Map(Object.entries({
   '': { title: 'Overview', list: overviewPage },
@@ -19,7 +23,8 @@ const PAGES = new Map(Object.entries({
   failovers: { title: 'Failovers', owners: 'Failovers', list: later('failoversPage'), one: later('failoverPage') },
   events: { title: 'Events', owners: 'Events', list: later('eventsPage') },
   policies: { title: 'Policies', list: later('policiesPage'), one: later('policyPage') },
-  held: { one: later('heldPage') },
+  held: { tab: 'failovers', one: later('heldPage') },
+  refusals: { tab: 'failovers', one: later('refusalPage') },
 }));
 
 let view, overview;
@@ -47,16 +52,16 @@ async function content(section, name) {
 function banner() {
   const { others } = session.me;
   const offer = trouble.code === 'unreachable' && others.length > 0
-    && [' Other members: ', others.map((url) => [h('a', { href: `${url}/${location.hash}` }, new URL(url).host), ' '])];
+    && h('ul', { class: 'row' }, h('li', {}, 'Other members:'), others.map((url) => h('li', {}, h('a', { class: 'button', href: `${url}/${location.hash}` }, new URL(url).host))));
   const what = trouble === session.leaderless ? 'No leader answers. You see what this member last knew. '
     : [problemText(trouble), liveAt && ` What you see is from ${clock(liveAt)} UTC. `];
-  return h('div', { class: 'banner' }, icon('warn', 'warn'), h('span', {}, h('b', {}, 'Not live. '), what, 'This page keeps trying.', offer));
+  return h('div', { class: 'banner' }, icon('warn', 'warn'), h('div', {}, h('b', {}, 'Not live. '), what, 'This page keeps trying. Meanwhile it gives no orders.', offer));
 }
 
 function drawFrame() {
   const { name, project, cluster } = session.me, [section] = address();
   const [shape, tone, short] = overview ? verdict(overview) : [];
-  const critical = overview?.problems.filter(({ severity }) => severity === 'critical').length;
+  const critical = overview && sum(overview.instances) && overview.problems.filter(({ severity }) => severity === 'critical').length;
   const signOut = () => send('DELETE', '/v1/session').then(() => location.reload(), (error) => { trouble = error; drawFrame(); });
   show($('top'),
     h('a', { class: 'brand cut', href: '#/' }, project ? `Project ${project}` : cluster),
@@ -66,20 +71,25 @@ function drawFrame() {
     h('span', { class: 'who cut small muted' }, name),
     h('button', { class: 'plain', onclick: signOut }, 'Sign out'));
   show($('banner'), trouble && banner());
+  // The next live drawing takes this back.
+  if (trouble) for (const button of $('main').querySelectorAll('[data-order]')) button.disabled = true;
   const tabs = [...PAGES].map(([to, page]) => [to, isOwner() ? page.owners : page.title]).filter(([, title]) => title);
   $('nav').hidden = false;
-  show($('nav'), h('ul', {}, tabs.map(([to, title]) => h('li', {}, h('a', { href: `#/${to}`, 'aria-current': to === section ? 'page' : null },
+  show($('nav'), h('ul', {}, tabs.map(([to, title]) => h('li', {}, h('a', { href: `#/${to}`, 'aria-current': to === (PAGES.get(section)?.tab ?? section) ? 'page' : null },
     title, !to && critical > 0 && h('span', { class: 'n bad' }, critical, h('span', { class: 'vh' }, ' critical')))))));
 }
 
-/** Returns whether the page is live. If it is not, what it had stays. */
-async function draw() {
+/** Returns whether the page is live. If it is not, what it had stays. What the reader has chosen does not wait for the overview. */
+async function draw({ isChosen = false } = {}) {
   const mine = ++begun, drawn = view;
   try {
-    const [body, summary] = await Promise.all([content(...address()), !isOwner() && get('/v1/overview')]);
+    const [body, summary] = await Promise.all([content(...address()), isChosen || isOwner() ? overview : get('/v1/overview')]);
     if (mine < shown || drawn !== view || !session.me) return true;
-    [shown, overview, trouble] = [mine, summary || null, session.leaderless];
-    if (!trouble) liveAt = overview?.now ?? Date.now();
+    shown = mine;
+    if (!isChosen) {
+      [overview, trouble] = [summary, session.leaderless];
+      if (!trouble) liveAt = overview?.now ?? Date.now();
+    }
     if (!view.isShown) $('main').replaceChildren();
     show($('main'), body);
     const heading = $('main').querySelector('h1');
@@ -98,7 +108,7 @@ async function draw() {
       return true;
     }
     if (!(error instanceof Refused)) reportError(error);
-    trouble = error;
+    if (mine >= shown) trouble = error;
   }
   drawFrame();
   return !trouble;
@@ -108,14 +118,13 @@ async function refresh(what) {
   if (!session.me) return true;
   forget(what);
   // A role may be taken away, and another tab may sign in as somebody else.
-  const me = await get('/v1/me').catch(() => session.me);
-  if (JSON.stringify(me) !== JSON.stringify(session.me)) location.reload();
-  return draw();
+  const [me, isLive] = await Promise.all([get('/v1/me').catch(() => session.me), draw()]);
+  if (me && session.me && ['name', 'role', 'project'].some((key) => me[key] !== session.me[key])) location.reload();
+  return isLive;
 }
 
 function open(takesFocus) {
-  view = { q: '', pages: [], takesFocus, set(changes) { Object.assign(this, changes); draw(); } };
-  forget({ history: false });
+  view = { q: '', pages: [], takesFocus, set(changes) { Object.assign(this, changes); draw({ isChosen: true }); } };
   return draw();
 }
 
@@ -130,9 +139,14 @@ async function redeem() {
 async function start() {
   let refusal;
   const note = (error) => { refusal = error; };
+  // index.html has asked for both. The overview is refused to an owner and before a sign-in, and is not kept then.
+  const early = Promise.allSettled([send('GET', '/v1/session'), get('/v1/overview')]);
+  if (/^#\/./.test(location.hash)) loadPages();
   const me = await redeem().catch(note);
-  const welcome = me ? { me } : await send('GET', '/v1/session').catch(note);
-  session.me = welcome?.me;
+  const [{ value: welcome, reason }] = await early;
+  if (me) forget({ history: true });
+  refusal ??= reason;
+  session.me = me ?? welcome?.me;
   if (!session.me) return show($('main'), (await import('./sign-in.js')).signIn(welcome?.clouds ?? [], refusal));
   await open(false);
   follow(refresh, () => {
@@ -140,13 +154,16 @@ async function start() {
     drawFrame();
   });
   // While the member still answers, and is of the same release.
-  requestAnimationFrame(() => setTimeout(() => import('./pages.js')));
+  requestAnimationFrame(() => setTimeout(loadPages));
 }
 
 $('skip').onclick = (event) => { event.preventDefault(); $('main').focus(); };
 addEventListener('hashchange', () => {
   if (location.hash.startsWith('#code=')) location.reload();
-  else if (session.me) open(true);
+  else if (session.me) {
+    forget({ history: false });
+    open(true);
+  }
 });
 addEventListener('keydown', (event) => {
   if (event.key !== '/' || !$('search') || $('dialog').open || event.target.matches('input, select')) return;

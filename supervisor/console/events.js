@@ -15,7 +15,7 @@ export async function eventsPage(_, view) {
     : h('p', { class: 'muted' }, 'Search to find older events.');
   return [
     head('Events', 'Newest first. Times are UTC.'),
-    h('section', { class: 'panel' }, h('div', { class: 'tools' }, search('Find in events', view)), history(events),
+    h('section', { class: 'panel' }, h('div', { class: 'tools' }, search('Find in events', view)), history(events, Boolean(view.q)),
       events.length === limit && h('div', { class: 'pad' }, more)),
   ];
 }

@@ -4,18 +4,13 @@ import { get, isOwner, row } from './api.js';
 import { h } from './dom.js';
 import { orderButton } from './orders.js';
 import { NEXT_STEPS, commonCause } from './overview.js';
-import { button, check, checks, crumb, evidence, failoverTable, head, link, nodeLink, pager, pairs, panel, stack, table } from './parts.js';
+import { button, check, checks, crumb, evidence, failoverTable, head, link, pager, panel, refusalTable, stack, table, told } from './parts.js';
 import { split, waterfall } from './waterfall.js';
 import { CAUSES, because, cap, clock, day, downtime, many, moment, outcome, sentence, silence, took, variant, why } from './words.js';
 
 /** A failover that is stuck tries again for ever. */
 const TRIES_SHOWN_MAX = 3;
 const REFUSALS_SHOWN_MAX = 50;
-
-const refusal = ({ node, at, reasons, verdict, end }) => h('li', {}, h('details', {},
-  h('summary', {}, `${moment(at)}, ${node}: `, sentence(reasons.at(-1))),
-  pairs(['Node', nodeLink(node)], ['Evidence', verdict ?? 'no longer in the history'],
-    ['Reasons', reasons.map((text) => h('p', {}, sentence(text)))], ['End', `${moment(end.at)}: ${end.text}`])));
 
 export async function failoversPage(_, view) {
   const [moved, down, refusals] = await Promise.all([
@@ -33,7 +28,7 @@ export async function failoversPage(_, view) {
       ['Why nothing was done', (it) => sentence(why(it.reasons[0])), 'name'],
     ], held))),
     panel('Moved', null, failoverTable(moved.rows), pager(moved.next, view)),
-    past.length > 0 && panel('Left alone earlier', null, h('ol', { class: 'records' }, past.map(refusal))),
+    past.length > 0 && panel('Left alone earlier', null, refusalTable(past)),
   ];
 }
 
@@ -114,7 +109,7 @@ export async function failoverPage(id) {
   const isOver = ['done', 'cancelled', 'replaced'].includes(plan.phase), begin = line.down_since, end = isOver ? plan.entered.at(-1)[1] : now;
   const parts = phases(plan, begin), all = steps(plan);
   const needsWord = !isOver && line.reasons.find(({ code }) => code === 'power_proof_missing');
-  const told = plan.intents.flatMap((intent) => intent.end?.[0].done?.diagnosed ?? []);
+  const diagnosis = plan.intents.flatMap((intent) => intent.end?.[0].done?.diagnosed ?? []);
   return [
     crumb('failovers', 'Failovers'),
     head(...story(line, plan, needsWord),
@@ -129,7 +124,40 @@ export async function failoverPage(id) {
       stack(
         panel(`Proof that ${from} can do no harm`, null, proofs(plan)),
         runners_up.length > 0 && panel('Other spares', `${spare} was chosen`, checks(runners_up.map(([name, text]) => check('spare', 'rest', h('b', {}, `${name}: `), text)))),
-        told.length > 0 && panel(`What the BMC of ${from} told`, null, h('ul', { class: 'pad small' }, told.map((text) => h('li', {}, text)))))),
+        diagnosis.length > 0 && panel(`What the BMC of ${from} told`, null, h('ul', { class: 'pad small' }, diagnosis.map((text) => h('li', {}, text)))))),
+  ];
+}
+
+const GATES = {
+  armed: () => 'Is automatic failover on?',
+  maintenance: () => 'Is the node outside maintenance?',
+  hold: (limit) => `Are few enough nodes down (${limit} in all at most)?`,
+  fences_in_flight: (limit) => `Is there room for another fence (${limit} at a time)?`,
+  fences_per10_min: (limit) => `Is there room for another fence (${limit} in 10 min)?`,
+  starting: () => 'Has the node had its time to start?',
+  spare: () => 'Does a spare fit?',
+  mode: () => 'Does the policy let the cluster act?',
+};
+const ANSWERS = new Map([[true, ['yes', 'ok', 'Yes']], [false, ['no', 'bad', 'No']], [null, ['dot', 'rest', 'Not checked']]]);
+
+function gatePanel({ at, reason, gates }) {
+  const gate = ({ name, open, limit }) => {
+    const [shape, tone, word] = ANSWERS.get(open);
+    return check(shape, tone, `${GATES[name]?.(limit) ?? name} `, h('b', {}, word));
+  };
+  return panel('What was checked', moment(at), checks(check('warn', 'warn', because(reason)), gates?.map(gate)));
+}
+
+export async function refusalPage(id) {
+  const { node, instance, at, reasons, evidence: seen, verdict, end } = await get(`/v1/refusals/${id}`);
+  const failover = end?.about.find((it) => it.startsWith('failover/'))?.split('/')[1];
+  const ending = end ? [`It ended after ${took(end.at - at)}: `, told(end)[2], '.'] : 'It has not ended.';
+  return [
+    crumb('failovers', 'Failovers'),
+    head(instance ? `${instance} was not moved off ${node}` : `${node} was left alone`, [`${day(at)}, ${clock(at)} UTC. `, ending],
+      !end && button(`held/${node}`, 'What to do'), failover && button(`failovers/${failover}`, 'Its failover'), button(`nodes/${node}`, 'Node')),
+    h('div', { class: 'cols' }, stack(reasons.map(gatePanel)),
+      panel(`What the members saw of ${node}`, null, seen ? evidence(seen) : h('p', { class: 'pad' }, verdict ?? 'It is no longer in the history.'))),
   ];
 }
 
@@ -147,11 +175,14 @@ function remedies(reason, node, instance, policy, group) {
 }
 
 export async function heldPage(name) {
-  const [{ record, now, policy }, node, overview] = await Promise.all([get(`/v1/nodes/${name}`), row('nodes', name), get('/v1/overview')]);
+  const [{ record, now, policy }, node, overview, [refusal]] = await Promise.all([
+    get(`/v1/nodes/${name}`), row('nodes', name), get('/v1/overview'), get('/v1/refusals', { node: name }),
+  ]);
   const line = node.instance && await row('instances', node.instance);
   if (node.failover || line?.condition !== 'down') {
     return [crumb('failovers', 'Failovers'), head(`${name} is not waiting any more`, null,
-      node.failover && button(`failovers/f${node.failover}`, 'Its failover'), button(`nodes/${name}`, 'Node'))];
+      node.failover && button(`failovers/f${node.failover}`, 'Its failover'), refusal && button(`refusals/${refusal.id}`, 'Why it waited'),
+      button(`nodes/${name}`, 'Node'))];
   }
   const [reason] = line.reasons, begin = record.judged - silence(record.evidence);
   const group = overview.problems.find((it) => it.code === 'down' && it.reason?.code === reason?.code);
@@ -161,8 +192,10 @@ export async function heldPage(name) {
     head(`${line.name} is down, and was not moved`, [`Down since ${moment(begin)} UTC on ${name}. `, because(reason), caution],
       button(`instances/${line.name}`, 'Instance'), button(`nodes/${name}`, 'Node')),
     h('div', { class: 'cols' },
-      panel('What to do', null, h('ol', { class: 'todo bare' }, remedies(reason, name, line.name, policy, group).map(([title, text, action]) => h('li', {},
-        h('div', {}, h('h3', {}, title), h('p', { class: 'muted' }, text)), h('div', { class: 'acts' }, action))))),
+      stack(
+        panel('What to do', null, h('ol', { class: 'todo bare' }, remedies(reason, name, line.name, policy, group).map(([title, text, action]) => h('li', {},
+          h('div', {}, h('h3', {}, title), h('p', { class: 'muted' }, text)), h('div', { class: 'acts' }, action))))),
+        refusal && !refusal.end && gatePanel(refusal.reasons.at(-1))),
       stack(
         panel(`Why ${name} counts as down`, moment(record.judged), evidence(record.evidence)),
         group?.count > 1 && panel('Down for the same reason', many(group.count, 'node'),

@@ -1,19 +1,20 @@
 // One instance, for its owner too: where it runs, why it moved, its console, and orders.
 
-import { get, isOwner, mayOrder, row, send } from './api.js';
+import { get, isOwner, mayOrder, row } from './api.js';
 import { h } from './dom.js';
 import { orderButton, problemText } from './orders.js';
 import { answer, crumb, empty, head, history, link, nodeLink, pairs, panel, search, stack, state, table } from './parts.js';
 import { CAUSES, CONDITIONS, because, downtime, moment, outcome } from './words.js';
 
-const EVENTS_MAX = 12;
+const EVENTS_READ_MAX = 100;
+const EVENTS_SHOWN_MAX = 12;
 const ORDERS = { shutdown: 'Shut down', start: 'Start', nmi: 'NMI', 'power-off': 'Power off' };
 
 function protection({ protected: isProtected, node, spare, reasons }, { paused }) {
   if (isProtected) return `It is protected: if ${node} fails, it starts on ${spare ?? 'other hardware'} by itself.`;
-  if (paused?.until) return `It was just started, and is protected again from ${moment(paused.until)} UTC.`;
+  if (paused?.pause === 'starting') return 'It is protected again as soon as it is up.';
   if (paused) return `${paused.by} shut it down at ${moment(paused.at)} UTC. It is not moved until somebody starts it.`;
-  return ['It is not protected. ', because(reasons[0])];
+  return [`If ${node} fails, it stays down. `, because(reasons[0])];
 }
 
 function status(line, power) {
@@ -32,14 +33,14 @@ function status(line, power) {
   }
   const moved = failover?.phase === 'done'
     && [` It moved here at ${moment(failover.back_at)} UTC after ${downtime(failover)} of downtime, because ${failover.from} ${CAUSES[failover.cause]}.`, details];
-  return answer(shape, tone === 'ok' && line.protected ? 'ok' : 'warn', title(`${word} on ${node}`), protection(line, power), moved);
+  return answer(shape, tone === 'ok' && line.protected ? 'ok' : 'warn', title(`${word} on ${node}${line.protected || power.paused ? '' : ', not protected'}`), protection(line, power), moved);
 }
 
 function actions({ name, condition, reasons }, { paused, orders }, backupsKept) {
   const isUp = ['running', 'degraded', 'unknown'].includes(condition), isBusy = orders.some((it) => !it.done && !it.trouble);
   const offered = [
     reasons[0]?.code === 'approval' && condition === 'down' && ['approve', 'Lets it start on other hardware.', true],
-    ['start', 'Switches it on after a shutdown.', paused && !paused.until && !isBusy],
+    ['start', 'Switches it on after a shutdown.', paused && (paused.pause === 'shut_down' || orders[0]?.trouble) && !isBusy],
     ['restart', 'Shuts it down cleanly and starts it.', isUp && !isBusy],
     ['shutdown', 'Shuts it down cleanly and leaves it off.', (isUp || ['starting', 'stopping'].includes(condition)) && !isBusy],
     ['backup', backupsKept ? `Snapshots its volumes. The last ${backupsKept} are kept.` : 'Its policy keeps no backups.', backupsKept && condition !== 'moving'],
@@ -62,7 +63,7 @@ function consoleLog(name, log, view) {
 function readLog(name, power) {
   if (!mayOrder()) return ['A console can show secrets, so your role may not read it.'];
   if (!power.console) return ['The console of its node is not captured.'];
-  return send('GET', `/v1/instances/${name}/console?plain=true`).catch(problemText);
+  return get(`/v1/instances/${name}/console`, { plain: true }).catch(problemText);
 }
 
 function ended(isOver, trouble) {
@@ -86,16 +87,18 @@ function orderList(power, backups) {
 
 export async function instancePage(name, view) {
   const [{ record }, line, power, { events }, { policy }] = await Promise.all([
-    get(`/v1/instances/${name}`), row('instances', name), get(`/v1/instances/${name}/power`), get('/v1/events', { about: `instance/${name}`, limit: EVENTS_MAX }),
+    get(`/v1/instances/${name}`), row('instances', name), get(`/v1/instances/${name}/power`), get('/v1/events', { about: `instance/${name}`, limit: EVENTS_READ_MAX }),
     get(`/v1/instances/${name}/policy`),
   ]);
+  // A failover's page has its steps.
+  const news = events.filter(({ code }) => !['step_begun', 'step_ended'].includes(code)).slice(-EVENTS_SHOWN_MAX);
   const { networks = [], volumes = [], boot } = record.instance;
   return [
     crumb('instances', isOwner() ? 'Your servers' : 'Instances'),
     head(name),
     status(line, power),
     h('div', { class: 'cols wide-left' },
-      stack(consoleLog(name, await readLog(name, power), view), panel('Orders', null, orderList(power, record.backups ?? [])), panel('History', null, history(events))),
+      stack(consoleLog(name, await readLog(name, power), view), panel('Orders', null, orderList(power, record.backups ?? [])), panel('History', null, history(news))),
       stack(mayOrder() && panel('Actions', null, actions(line, power, policy.backups?.kept)), panel('Details', null, pairs(
         ['Node', nodeLink(line.node)],
         line.spare && ['Spare', nodeLink(line.spare)],

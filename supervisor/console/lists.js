@@ -1,12 +1,13 @@
 // Nodes and instances. The member searches and pages, so the page is as fast with ten thousand as with ten.
 
-import { get, isOwner, session } from './api.js';
+import { get, isOwner } from './api.js';
 import { h } from './dom.js';
-import { badge, chips, empty, head, instanceLink, link, nodeLink, pager, search, state, table } from './parts.js';
+import { answer, badge, chips, empty, head, instanceLink, link, nodeLink, pager, search, state, table } from './parts.js';
 import { many, moment, number, sum } from './words.js';
 
-async function listing(list, noun, columns, view) {
-  const { rows, counts, matched, next } = await get(`/v1/search/${list}`, { q: view.q, state: view.state, after: view.pages.at(-1) });
+const find = (list, view) => get(`/v1/search/${list}`, { q: view.q, state: view.state, after: view.pages.at(-1) });
+
+function listing({ rows, counts, matched, next }, noun, columns, view) {
   const all = sum(counts);
   return h('section', { class: 'panel' },
     h('div', { class: 'tools' }, search(`Find ${noun}s`, view), chips(counts, view),
@@ -15,7 +16,7 @@ async function listing(list, noun, columns, view) {
     pager(next, view));
 }
 
-export const nodesPage = async (_, view) => [head('Nodes'), await listing('nodes', 'node', [
+export const nodesPage = async (_, view) => [head('Nodes'), listing(await find('nodes', view), 'node', [
   ['Node', (row) => nodeLink(row.name), 'cut'],
   ['State', (row) => badge(row.condition), 'cut'],
   ['Instance', (row) => row.instance && instanceLink(row.instance), 'cut'],
@@ -24,10 +25,24 @@ export const nodesPage = async (_, view) => [head('Nodes'), await listing('nodes
   ['Power', (row) => row.power ?? 'not read', 'cut wide'],
 ], view)];
 
+/** For an owner: tone, headline and sentence. */
+function ownersVerdict({ counts, protected: safe }) {
+  const { down = 0, moving = 0, starting = 0, off = 0 } = counts, all = sum(counts), bare = all - safe - starting - off;
+  const some = (n) => (all === 1 ? 'Your server is' : `${number(n)} of your ${number(all)} servers ${n === 1 ? 'is' : 'are'}`);
+  if (down) return ['bad', `${some(down)} down`, 'Open a server to see why, and what you can do.'];
+  if (moving) return ['warn', `${some(moving)} moving to other hardware`, 'There is nothing to do.'];
+  if (bare > 0) return ['warn', `${some(bare)} not protected`, 'Such a server stays down if its hardware fails. Open it to see why, and tell the operators.'];
+  if (starting) return ['warn', `${some(starting)} starting`, 'A server is protected again as soon as it is up.'];
+  if (!safe) return ['warn', all ? 'Your servers are shut down' : 'You have no servers', all > 0 && 'Open a server to start it.'];
+  return ['ok', all === 1 ? 'Your server is protected' : `Your ${off ? 'running ' : ''}servers are protected`,
+    'If the hardware under a server fails, it starts on other hardware with the same addresses and volumes.'];
+}
+
+const SHAPES = { bad: 'down', warn: 'warn', ok: 'running' };
+
 export async function instancesPage(_, view) {
-  const noun = isOwner() ? 'server' : 'instance';
-  const intro = `Project ${session.me.project}. If the hardware under a protected server fails, it starts on other hardware with the same addresses and volumes.`;
-  return [isOwner() ? head('Your servers', intro) : head('Instances'), await listing('instances', noun, [
+  const found = await find('instances', view), [tone, title, text] = isOwner() ? ownersVerdict(found) : [];
+  return [isOwner() ? answer(SHAPES[tone], tone, h('h1', { tabindex: -1 }, title), text) : head('Instances'), listing(found, isOwner() ? 'server' : 'instance', [
     ['Name', (row) => instanceLink(row.name), 'cut'],
     ['State', (row) => badge(row.condition), 'cut'],
     ['Protected', (row) => (row.protected ? state('yes', 'ok', 'yes') : state('warn', 'warn', 'no')), 'cut'],

@@ -3,7 +3,7 @@
 import { get, row } from './api.js';
 import { h } from './dom.js';
 import { orderButton } from './orders.js';
-import { badge, check, checks, crumb, evidence, head, history, instanceLink, link, nodeLink, pairs, panel, stack } from './parts.js';
+import { badge, check, checks, crumb, evidence, head, history, instanceLink, link, nodeLink, pairs, panel, refusalTable, stack } from './parts.js';
 import { cap, moment, sentence, sight, why } from './words.js';
 
 const EVENTS_MAX = 12;
@@ -11,8 +11,9 @@ const EVENTS_MAX = 12;
 const ORDERS = { running: ['drain'], degraded: ['drain', 'fence'], down: ['fence'], fencing: ['confirm-off'], fenced: ['release'] };
 
 export async function nodePage(name) {
-  const [{ record, view }, line, { events }] = await Promise.all([
+  const [{ record, view }, line, { events }, refusals] = await Promise.all([
     get(`/v1/nodes/${name}`), row('nodes', name), get('/v1/events', { about: `node/${name}`, limit: EVENTS_MAX }),
+    get('/v1/refusals', { node: name }),
   ]);
   const { maintenance, cordoned } = record, sights = Object.entries(view.sights);
   const orders = [...(ORDERS[line.condition] ?? []), cordoned && 'uncordon', maintenance ? 'end-maintenance' : 'maintenance'];
@@ -25,6 +26,7 @@ export async function nodePage(name) {
           ['Instance', line.instance ? instanceLink(line.instance) : 'none'],
           line.spare && ['Spare for it', nodeLink(line.spare)],
           line.failover && ['Failover', link(`failovers/f${line.failover}`, `f${line.failover}`)],
+          line.silent_since && ['Last heartbeat', `${moment(line.silent_since)} UTC`],
           ['Power', line.power ?? 'not read'],
           ...Object.entries(line.domains).map(([kind, domain]) => [cap(kind), domain]),
           ['Fence devices', record.node.fencing?.map(({ driver, address }) => [driver, address].join(' ')).join(', ') || 'none'],
@@ -33,6 +35,8 @@ export async function nodePage(name) {
         record.verdict.failed
           ? panel('Why it counts as down', moment(record.judged), evidence(record.evidence))
           : sights.length > 0 && panel('What the members see', null, checks(sights.map(([id, seen]) => check('dot', 'rest', h('b', {}, `Member ${id}: `), sight(seen)))))),
-      panel('History', null, history(events))),
+      stack(
+        refusals.length > 0 && panel('Left alone', null, refusalTable(refusals.slice(0, EVENTS_MAX))),
+        panel('History', null, history(events)))),
   ];
 }

@@ -20,7 +20,7 @@ const ORDERS = {
   }),
   start: (name) => ({
     ...ofInstance(name, 'start'), label: 'Start', title: `Start ${name}?`,
-    what: ['It is switched on.', 'It is protected again once the time that its policy allows for a start is over.'],
+    what: ['It is switched on.', 'It is protected again as soon as it is up.'],
   }),
   restart: (name) => ({
     ...ofInstance(name, 'shutdown'), label: 'Restart', title: `Restart ${name}?`, typed: true, andThen: startWhenOff,
@@ -87,11 +87,9 @@ async function startWhenOff({ instance }, { index }, reason, tell) {
   tell(`Waiting for ${instance} to shut down…`);
   for (;;) {
     await new Promise((go) => setTimeout(go, LOOK_AGAIN_MS));
-    const order = (await send('GET', `/v1/instances/${instance}/power`)).orders.find((it) => it.index === index);
-    if (order?.done) return send('POST', `/v1/instances/${instance}/start`, { reason });
-    if (!order || order.trouble) {
-      throw new Refused({ error: `${instance} did not shut down (${order?.trouble ?? 'it has moved'})`, hint: 'use Start to protect it again' });
-    }
+    const { stage, trouble } = await send('GET', `/v1/orders/${index}`);
+    if (stage === 'done') return send('POST', `/v1/instances/${instance}/start`, { reason });
+    if (trouble) throw new Refused({ error: `${instance} did not shut down (${trouble})`, hint: 'use Start to protect it again' });
   }
 }
 

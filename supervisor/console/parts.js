@@ -2,7 +2,7 @@
 
 import { isOwner } from './api.js';
 import { h, icon } from './dom.js';
-import { CONDITIONS, clock, day, downtime, moment, number, sentence, sight } from './words.js';
+import { CAUSES, CONDITIONS, REASONS, clock, day, downtime, moment, number, sentence, sight, variant, why } from './words.js';
 
 export const link = (to, ...text) => h('a', { href: `#/${to}` }, text);
 export const button = (to, text) => h('a', { class: 'button', href: `#/${to}` }, text);
@@ -56,6 +56,12 @@ function result(failover) {
   return ['cancelled', 'replaced'].includes(phase) ? state('dot', 'rest', phase) : state('moving', 'busy', phase);
 }
 
+export const refusalTable = (records) => table([
+  ['When', (it) => moment(it.at), 'nowrap muted wide'],
+  ['Instance', (it) => link(`refusals/${it.id}`, it.instance ? `${it.instance} on ${it.node}` : it.node), 'name'],
+  ['Why nothing was done', (it) => sentence(why(it.reasons[0].reason)), 'name'],
+], records);
+
 export function failoverTable(rows) {
   if (!rows.length) return empty('No failover yet', 'Each failover appears here with its evidence and steps.');
   return table([
@@ -74,21 +80,47 @@ export const evidence = ({ members, doubts, power, dead, needed }) => checks(
 
 const PAGES = { node: 'nodes', instance: 'instances', failover: 'failovers', policy: 'policies' };
 
-/** Names in an event's text lead to their pages. */
-function linked({ about, text }) {
-  const objects = about.map((object) => object.split('/')).filter(([kind]) => PAGES[kind] && !(isOwner() && kind === 'node'));
-  const targets = new Map(objects.map(([kind, name]) => [name, `${PAGES[kind]}/${name}`]));
-  return sentence(text).map((part) => (part instanceof Node ? part
-    : part.split(/([\w.-]*\w)/).map((word) => (targets.has(word) ? link(targets.get(word), word) : word))));
+const VERDICTS = { healthy: ['yes', 'ok', 'is running'], gray: ['warn', 'warn', 'is degraded'], unknown: ['unknown', 'rest', 'is not seen'] };
+
+/** Shape, tone and words for an event's code. Without words, or without a code, its own sentence is shown. */
+const EVENTS = {
+  node_judged({ node, verdict }) {
+    const [shape, tone, text] = VERDICTS[verdict] ?? ['down', 'bad', `is down: it ${CAUSES[verdict.failed]}`];
+    return [shape, tone, `${node} ${text}`];
+  },
+  action_withheld({ node, instance, why: reason }) {
+    const [code, values] = variant(reason);
+    return ['warn', 'warn', REASONS[code] && `${instance ?? node} was not moved: ${REASONS[code](values)}`];
+  },
+  armed: ({ by, reason }) => ['person', 'rest', `${by} switched automatic failover on: ${reason}`],
+  disarmed: ({ by, reason }) => ['person', 'warn', `${by} switched automatic failover off: ${reason}`],
+  released: ({ by, node, reason }) => ['person', 'rest', `${by} gave ${node} back as a spare: ${reason}`],
+  started: ({ instance }) => ['yes', 'ok', `${instance} is up again`],
+  failover_stuck: () => ['down', 'bad'],
+  failover_done: () => ['yes', 'ok'],
+};
+
+/** Shape, tone and words of an event. `asRecorded`: always its own sentence, for that is what a search looks at. */
+export function told({ code, values, about, text }, asRecorded) {
+  const usual = about.some((object) => object.startsWith('failover/')) ? ['moving', 'busy'] : [values?.by ? 'person' : 'dot', 'rest'];
+  const [shape, tone, words] = EVENTS[code]?.(values) ?? usual;
+  return [shape, tone, (!asRecorded && words) || sentence(text)];
 }
 
-export function history(events) {
+const LINKS_MAX = 3;
+
+const pagesOf = ({ about }) => about.map((object) => object.split('/'))
+  .filter(([kind, name]) => PAGES[kind] && !(isOwner() && kind === 'node') && location.hash !== `#/${PAGES[kind]}/${name}`)
+  .slice(0, LINKS_MAX).map(([kind, name]) => [' ', h('a', { class: 'about', href: `#/${PAGES[kind]}/${name}` }, name)]);
+
+export function history(events, asRecorded) {
   if (!events.length) return empty('No events');
   const newestFirst = [...events].reverse();
-  return h('ol', { class: 'hist' }, newestFirst.map((event, at) => [
-    (at === 0 || day(event.at) !== day(newestFirst[at - 1].at)) && h('li', { class: 'day' }, day(event.at)),
-    h('li', {}, h('time', {}, clock(event.at)),
-      event.about.some((object) => object.startsWith('failover/')) ? icon('moving', 'busy') : icon('dot', 'rest'),
-      h('span', { class: 'txt' }, linked(event))),
-  ]));
+  return h('ol', { class: 'hist' }, newestFirst.map((event, at) => {
+    const [shape, tone, words] = told(event, asRecorded);
+    return [
+      (at === 0 || day(event.at) !== day(newestFirst[at - 1].at)) && h('li', { class: 'day' }, day(event.at)),
+      h('li', {}, h('time', {}, clock(event.at)), icon(shape, tone), h('span', { class: 'txt' }, words, pagesOf(event))),
+    ];
+  }));
 }

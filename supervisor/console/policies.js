@@ -4,7 +4,7 @@ import { Refused, get, mayOrder, send } from './api.js';
 import { h, icon } from './dom.js';
 import { orderButton, problemText } from './orders.js';
 import { crumb, head, link, panel, stack, table } from './parts.js';
-import { because, many, moment, names, variant } from './words.js';
+import { because, many, moment, names } from './words.js';
 
 /** A preview copies the whole cluster, so it waits for a pause in the typing. */
 const TYPING_PAUSE_MS = 300;
@@ -43,15 +43,15 @@ export const policiesPage = async () => [
   ], await get('/v1/policies'))),
 ];
 
-function effects({ covers, fences, verdicts, losses, protected: others = {}, unable = [], instances }) {
+const byNumber = new Intl.Collator('en', { numeric: true }).compare;
+
+function effects({ covers, fences, verdicts, losses, protected: others = {}, unable = [], unprotected, instances }) {
   const where = (changes, holds = () => true) => Object.entries(changes).filter(([, change]) => holds(change));
-  const lost = where(covers, ({ before, after }) => after.uncovered && !before.uncovered);
-  const [code, values] = lost.length ? variant(lost[0][1].after.uncovered) : [];
   const isCovered = ({ held, covered, of }) => !held && covered === of;
   const groups = [
     ['down', 'bad', 'node', 'would be fenced now', where(fences, ({ after }) => after.fenced)],
     ['warn', 'warn', 'node', 'would be fenced after a short wait', where(fences, ({ after }) => after.withheld?.hold_settles)],
-    ['down', 'bad', 'instance', 'would lose protection', lost, code && because({ code, values })],
+    ...unprotected.map((it) => ['down', 'bad', 'instance', 'would lose protection', it.instances.map((name) => [name]), because(it.reason)]),
     ['warn', 'warn', 'failure domain', 'would lose protection', where(losses, ({ before, after }) => isCovered(before) && !isCovered(after))],
     ['warn', 'warn', 'node', 'would be judged otherwise', where(verdicts)],
     ['warn', 'warn', 'instance', 'would need what its storage cannot do', unable.map((it) => [it.instance])],
@@ -63,7 +63,7 @@ function effects({ covers, fences, verdicts, losses, protected: others = {}, una
   ].filter((group) => group[4].length);
   const effect = (shape, tone, title, ...text) => h('div', {}, h('h3', { class: 'tag' }, icon(shape, tone), h('span', {}, title)), h('p', { class: 'small muted' }, text));
   if (!groups.length) return effect('yes', 'ok', 'Nothing would change right now', `It counts from the next failure on, for ${many(instances, 'instance')}.`);
-  return groups.map(([shape, tone, noun, what, some, more]) => effect(shape, tone, `${many(some.length, noun)} ${what}`, `${names(some.map(([name]) => name))}. `, more));
+  return groups.map(([shape, tone, noun, what, some, more]) => effect(shape, tone, `${many(some.length, noun)} ${what}`, `${names(some.map(([name]) => name).sort(byNumber))}. `, more));
 }
 
 /** `view.edit` has the changed keys, and the version that they were made to. */

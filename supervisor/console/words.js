@@ -3,7 +3,8 @@
 import { isOwner } from './api.js';
 import { h } from './dom.js';
 
-export const number = (n) => n.toLocaleString('en');
+// Not by Intl, whose first use delays the first paint.
+export const number = (n) => String(n).replace(/\B(?=(\d{3})+$)/g, ',');
 export const many = (n, one, more = `${one}s`) => `${number(n)} ${n === 1 ? one : more}`;
 export const cap = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 export const sum = (counts) => Object.values(counts).reduce((all, n) => all + n, 0);
@@ -13,7 +14,7 @@ export const moment = (at) => (day(at) === day(Date.now()) ? clock(at) : `${day(
 
 export function names(some, count = some.length) {
   const shown = count > 5 ? [...some.slice(0, 4), `${number(count - 4)} more`] : some;
-  return new Intl.ListFormat('en-GB').format(shown);
+  return [shown.slice(0, -1).join(', '), shown.at(-1)].filter(Boolean).join(' and ');
 }
 
 export function took(ms) {
@@ -72,9 +73,10 @@ const OWNERS_REASONS = {
   unfenceable: 'its hardware cannot be switched off remotely',
   power_proof_missing: 'its old hardware is not confirmed to be off; an operator has to check it',
   never_heard: 'it has not been seen running yet',
+  maintenance: 'its hardware is in maintenance',
 };
 
-const REASONS = {
+export const REASONS = {
   hold: ({ failed, place, max }) => `${many(failed, 'node')} in ${place} failed within a short time, and the safety limit is ${max}`,
   would_hold: ({ place, max }) => `one more failure in ${place} would exceed the safety limit of ${max}`,
   disarmed: () => 'automatic failover is switched off',
