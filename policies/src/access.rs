@@ -6,6 +6,7 @@ use crate::apply::Story;
 use crate::command::Rejected;
 use crate::state::Order;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use vocabulary::{Millis, TenantId, UserId, Wall};
@@ -104,26 +105,27 @@ impl Access {
         change: &AccessChange,
     ) -> Result<(), Rejected> {
         let order = |until: &Option<Wall>| Order { until: *until, ..Order::new(by, "", story.at) };
-        let (name, text) = match change {
+        let (name, code, text) = match change {
             AccessChange::Add { name, role, project, credential, until } => {
                 let (project, credential) = (project.clone(), credential.clone());
                 let user = User { role: *role, project, credential, order: order(until) };
                 self.has_room_for(name, &user)?;
-                (name, format!("added user {name} {}", self.put(name, user)?))
+                (name, "user_added", format!("added user {name} {}", self.put(name, user)?))
             }
             AccessChange::Set { name, role, until } => {
                 let old = self.users.get(name).ok_or_else(|| not_there(name))?;
                 let user = User { role: *role, order: order(until), ..old.clone() };
-                (name, format!("changed user {name} {}", self.put(name, user)?))
+                (name, "user_changed", format!("changed user {name} {}", self.put(name, user)?))
             }
             AccessChange::Remove { name } => {
                 self.users.remove(name).ok_or_else(|| not_there(name))?;
-                (name, format!("removed user {name}"))
+                (name, "user_removed", format!("removed user {name}"))
             }
             AccessChange::Revoke { name } => {
                 has_room("revoked names", self.revoked.len())?;
                 self.revoked.insert(name.clone());
-                story.tell(&[], format!("{by} revoked all credentials named {name}"));
+                let text = format!("{by} revoked all credentials named {name}");
+                story.tell(&[], "revoked", json!({ "by": by, "name": name }), text);
                 return Ok(());
             }
             AccessChange::EndSessions { salt } => {
@@ -131,7 +133,12 @@ impl Access {
                 return Ok(());
             }
         };
-        story.tell(&[format!("user/{name}")], format!("{by} {text}"));
+        story.tell(
+            &[format!("user/{name}")],
+            code,
+            json!({ "by": by, "user": name }),
+            format!("{by} {text}"),
+        );
         Ok(())
     }
 

@@ -112,6 +112,7 @@ impl Engine {
             | Command::Disarm { .. }
             | Command::Cordon { .. }
             | Command::Maintain { .. }
+            | Command::Pause { .. }
             | Command::Evacuate { .. }
             | Command::Drain { .. }
             | Command::Fence { .. }
@@ -185,6 +186,7 @@ impl Engine {
             | Step::Raise { .. }
             | Step::Withhold { .. }
             | Step::Stick { .. }
+            | Step::Started { .. }
             | Step::Lapse { .. } => {}
         }
         if self.memory.intents.len() > INTENTS_REMEMBERED_MAX {

@@ -1,6 +1,5 @@
 //! The dates of this member's certificates, and the renewal of its callers'.
 
-use super::answers::Attention;
 use super::proof::{Proof, Shown};
 use super::{ApiState, Code, Peer, Problem};
 use crate::auth::Caller;
@@ -8,6 +7,7 @@ use crate::clock;
 use crate::expiry::Validity;
 use axum::extract::State;
 use axum::{Extension, Json};
+use policies::MemberId;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -46,12 +46,12 @@ pub(super) async fn renew(
     Ok(Json(renewed))
 }
 
-/// The members' certificates that are about to end, for the status.
-pub(super) fn attention(state: &ApiState) -> impl Iterator<Item = Attention> {
+/// The members' certificates that are about to end, and the next step.
+pub(super) fn concerns(state: &ApiState) -> impl Iterator<Item = (MemberId, (String, String))> {
     state.store.members().into_iter().filter_map(|member| {
         let first_to_end = state.certificates.of(member.id).into_iter().min_by_key(|it| it.until)?;
         let warning = first_to_end.warning(clock::system())?;
         let (what, next) = warning.split_once("; ")?;
-        Some(Attention { about: format!("member/{}", member.id), what: what.into(), next: Some(next.into()) })
+        Some((member.id, (what.to_owned(), next.to_owned())))
     })
 }
