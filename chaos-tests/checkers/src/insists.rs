@@ -1,5 +1,8 @@
 //! **A leader that is refused thinks again.** The log does not refuse the same thing to one leadership again and again:
 //! whoever insists does nothing else, fills the log, and says no reason. (Liveness seeds 94 and 416.)
+//!
+//! Only what was proposed after a refusal can ignore it. Proposals that piled up in a log without a quorum are refused
+//! together, and count once. (Liveness seed 9202671.)
 
 use super::{Checker, Fact, Scene};
 use policies::{Command, LeaderEpoch};
@@ -11,7 +14,8 @@ const REFUSALS_MAX: u32 = 30;
 #[derive(Debug, Default)]
 pub(super) struct Insists {
     leader: LeaderEpoch,
-    refused: BTreeMap<String, u32>,
+    /// For each reason how often it counted, and when last, in µs.
+    refused: BTreeMap<String, (u32, u64)>,
 }
 
 impl Checker for Insists {
@@ -26,11 +30,42 @@ impl Checker for Insists {
             (self.leader, self.refused) = (*leader, BTreeMap::new());
         }
         let why = why.to_string();
-        let times = self.refused.entry(why.clone()).or_default();
-        *times += 1;
+        let (times, last) = self.refused.entry(why.clone()).or_default();
+        if scene.now.saturating_sub(scene.on_its_way) <= *last {
+            return Ok(());
+        }
+        (*times, *last) = (*times + 1, scene.now);
         match *times > REFUSALS_MAX {
             true => Err(format!("{leader} was refused {times} times, and proposes it again: {why}")),
             false => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Court;
+    use policies::{LogIndex, MemberId, Proposal, Step, Wall};
+
+    /// Whether it objects to 40 refusals from 100 s on; `times` gives each its delay and its time on the way, in ms.
+    fn objects(times: impl Fn(u64) -> (u64, u64)) -> bool {
+        let mut court = Court::new(vec![Box::<Insists>::default()]);
+        for number in 1..=40 {
+            let command = Command::Lead { leader: LeaderEpoch(155), step: Step::Lapse { node: None } };
+            let proposal = Proposal { at: Wall(number), by: "member/m1".to_owned(), command }.into();
+            let (delay, on_its_way) = times(number);
+            court.scene.on_its_way = on_its_way * 1000;
+            let fact = Fact::Applied { member: MemberId(1), index: LogIndex(number), proposal };
+            court.hear((100_000 + delay) * 1000, &fact);
+        }
+        !court.violations.is_empty()
+    }
+
+    #[test]
+    fn only_what_is_proposed_after_a_refusal_insists() {
+        assert!(objects(|number| (number * 110, 10)), "each follows the refusal of the one before");
+        assert!(!objects(|_| (0, 0)), "all are refused in one instant");
+        assert!(!objects(|number| (number * 110, 9_000)), "all were waiting for a slow disk");
     }
 }
