@@ -83,12 +83,12 @@ fn decode<T: DeserializeOwned>(bytes: &[u8], what: impl FnOnce() -> String) -> R
 }
 
 /// Log entries as they are stored, each with its key.
-pub(crate) struct Records(Vec<([u8; 8], Vec<u8>)>);
+pub(crate) struct Encoded(Vec<([u8; 8], Vec<u8>)>);
 
-impl Records {
-    pub(crate) fn of(entries: &[LogEntry]) -> Result<Records, DiskError> {
+impl Encoded {
+    pub(crate) fn of(entries: &[LogEntry]) -> Result<Encoded, DiskError> {
         let record = |entry: &LogEntry| Ok((entry.id.index.to_be_bytes(), encode("a log entry", entry)?));
-        entries.iter().map(record).collect::<Result<_, _>>().map(Records)
+        entries.iter().map(record).collect::<Result<_, _>>().map(Encoded)
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -98,7 +98,7 @@ impl Records {
 
 /// One change. Everything is encoded before it is queued, so that the writer has nothing left to refuse.
 enum Write {
-    Append(Records),
+    Append(Encoded),
     Truncate { from: u64 },
     Purge { upto: u64, record: Vec<u8> },
     Meta { key: &'static str, record: Vec<u8> },
@@ -243,13 +243,13 @@ impl Disk {
     // --- writing ---
 
     pub(crate) async fn append(&self, entries: &[LogEntry]) -> Result<(), DiskError> {
-        self.begin_append(Records::of(entries)?).await
+        self.begin_append(Encoded::of(entries)?).await
     }
 
     /// Queues the records at once; the future only waits.
     pub(crate) fn begin_append(
         &self,
-        records: Records,
+        records: Encoded,
     ) -> impl Future<Output = Result<(), DiskError>> + use<> {
         self.write(Write::Append(records))
     }
@@ -459,7 +459,7 @@ fn begin(db: &Database) -> Result<WriteTransaction, DiskError> {
 
 fn write(transaction: &WriteTransaction, write: Write) -> Result<(), DiskError> {
     match write {
-        Write::Append(Records(entries)) => {
+        Write::Append(Encoded(entries)) => {
             let mut log = transaction.open_table(LOG).map_err(engine("open the log"))?;
             for (index, record) in entries {
                 log.insert(index, record.as_slice()).map_err(engine("append to the log"))?;

@@ -39,14 +39,16 @@ impl Log {
         Log { me, disk, tail: Tail::default(), leads: false }
     }
 
-    fn entries(&self, from: u64, until: u64, bytes_max: usize) -> Result<Vec<Entry>, DiskError> {
+    /// All of `from..until`, or with a `limit` in bytes the first of them.
+    fn entries(&self, from: u64, until: u64, limit: Option<usize>) -> Result<Vec<Entry>, DiskError> {
+        let bytes_max = limit.unwrap_or(usize::MAX);
         let (stored, newest) = self.tail.read(from, until, bytes_max);
         if from >= stored {
             return Ok(newest);
         }
         let older = self.disk.entries(from, stored, bytes_max)?;
         // A limited read may end early, and must if the disk has used up the limit.
-        let newest = if bytes_max == usize::MAX || older.is_empty() { newest } else { vec![] };
+        let newest = if limit.is_none() || older.is_empty() { newest } else { vec![] };
         Ok(older.into_iter().map(Entry::from).chain(newest).collect())
     }
 }
@@ -66,7 +68,7 @@ impl RaftLogReader<Types> for Log {
             Bound::Excluded(&index) => index,
             Bound::Unbounded => u64::MAX,
         };
-        self.entries(from, until, usize::MAX).map_err(wrap(IoError::read_logs))
+        self.entries(from, until, None).map_err(wrap(IoError::read_logs))
     }
 
     async fn limited_get_log_entries(
@@ -74,7 +76,7 @@ impl RaftLogReader<Types> for Log {
         start: u64,
         end: u64,
     ) -> Result<Vec<Entry>, StorageError<u64>> {
-        self.entries(start, end, REPLICATE_BYTES_MAX).map_err(wrap(IoError::read_logs))
+        self.entries(start, end, Some(REPLICATE_BYTES_MAX)).map_err(wrap(IoError::read_logs))
     }
 }
 

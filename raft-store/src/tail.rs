@@ -4,7 +4,7 @@
 //! parallel if it does not count its own copy before that is on disk (Raft dissertation, §10.2.1). openraft does count it, but a commit
 //! index leaves openraft in only two ways, `save_committed` and append calls, and both wait for [`Tail::on_disk`].
 
-use crate::disk::{Disk, DiskError, Records};
+use crate::disk::{Disk, DiskError, Encoded};
 use crate::types::{Entry, LogEntry};
 use std::collections::VecDeque;
 use tokio::sync::watch;
@@ -46,7 +46,7 @@ impl Tail {
     pub(crate) async fn push(&self, disk: &Disk, entries: Vec<Entry>) -> Result<(), DiskError> {
         let Some(first) = entries.first().map(|entry| entry.log_id.index) else { return Ok(()) };
         self.until(|all| all.unwritten().map(|it| it.bytes).sum::<usize>() <= UNWRITTEN_BYTES_MAX).await?;
-        let records = Records::of(&Vec::from_iter(entries.iter().map(LogEntry::from)))?;
+        let records = Encoded::of(&Vec::from_iter(entries.iter().map(LogEntry::from)))?;
         let (number, bytes) = (self.0.borrow().begun + 1, records.bytes());
         self.0.send_modify(|all| {
             all.kept.retain(|append| append.number > all.written);

@@ -37,7 +37,7 @@ impl Desk<'_> {
     }
 
     /// After a rollback of all members, a forgotten failover looks like this: no member has heard the instance's node since it
-    /// started, and a spare is running. Ask only when a failover is about to begin, as it looks at every node.
+    /// started, and a spare is running. Ask only when a failover is about to begin, as it looks at every spare.
     pub(super) fn forgotten_failover(&self, record: &InstanceRecord) -> Option<Command> {
         let is_never_heard = |sight: &Sight| matches!(sight, Sight::Silent { never: true, .. });
         let was_verified = matches!(self.state.verification, Verification::Done(at) if at.0 > self.leader.0);
@@ -59,8 +59,7 @@ impl Desk<'_> {
                 Sight::Alive { epoch, .. } => *epoch > record.epoch,
             })
         };
-        let mut spares =
-            self.state.nodes.values().filter(|it| it.state == NodeState::Spare && it.drilling().is_none());
+        let mut spares = self.state.nodes.spares().filter(|it| it.drilling().is_none());
         let (spare, instance) = (&spares.find(may_run_it)?.node.name, &record.instance.name);
         let reason = format!("spare {spare} may be running {instance}; the members' data may be an old copy");
         Some(Command::Distrust { reason })
