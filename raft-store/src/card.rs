@@ -29,6 +29,8 @@ pub(crate) struct Past {
     /// The newest mark of each other member.
     pub(crate) seen: BTreeMap<u64, Mark>,
     pub(crate) old_copy: bool,
+    /// It was found to be an old copy only after it had joined a new leadership.
+    pub(crate) found_late: bool,
     /// When the store's file was created, in nanoseconds since 1970; a copy has another time.
     pub(crate) born: Option<u64>,
     /// The file is a copy, and no member with an original has confirmed that it is current.
@@ -78,6 +80,7 @@ pub(crate) struct Card {
     /// The receiver's newest mark, as the sender knows it.
     pub(crate) yours: Option<Mark>,
     pub(crate) old_copy: bool,
+    pub(crate) found_late: bool,
     pub(crate) copied: bool,
     pub(crate) diverged: bool,
     /// The receiver is no member any more, as of this log index.

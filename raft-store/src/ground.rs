@@ -53,6 +53,10 @@ pub trait Medium: Debug + Send + Sync + 'static {
     fn sync(&self) -> io::Result<()>;
     /// How long the next transaction will take.
     fn pace(&self) -> Duration;
+    /// When it was created, if that is known. A copy has another time.
+    fn born(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// A byte stream to or from another member.

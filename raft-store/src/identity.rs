@@ -111,6 +111,8 @@ pub(crate) struct Home {
     pub(crate) identity: Identity,
     /// The store has never voted or stored an entry.
     pub(crate) fresh: bool,
+    /// See [`born`].
+    pub(crate) born: Option<u64>,
     /// Locked as long as it is open; a medium has nobody else to be locked against.
     pub(crate) lock: Option<DirLock>,
 }
@@ -150,7 +152,7 @@ pub(crate) fn open(dir: &Path, member: MemberId, cluster: &str) -> Result<Home, 
         replace(dir, MARKER_NEW, MARKER, text.as_bytes()).map_err(files("write", &marker))?;
     }
     let fresh = disk.is_fresh().map_err(damaged)?;
-    Ok(Home { disk, identity, fresh, lock: Some(lock) })
+    Ok(Home { disk, identity, fresh, born: born(dir), lock: Some(lock) })
 }
 
 /// When the store's file was created, if the file system knows. A copy has another time, however it was made.
@@ -169,7 +171,7 @@ pub(crate) fn open_on(medium: &Arc<dyn Medium>, member: MemberId, cluster: &str)
     }
     let (disk, identity) = Disk::open_on(medium).map_err(damaged)?;
     let fresh = disk.is_fresh().map_err(damaged)?;
-    Ok(Home { disk, identity, fresh, lock: None })
+    Ok(Home { disk, identity, fresh, born: medium.born(), lock: None })
 }
 
 /// The directory is ours as long as this lives.

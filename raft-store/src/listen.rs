@@ -131,7 +131,6 @@ fn is_goodbye(error: &io::Error) -> bool {
 }
 
 async fn connection(service: &Service, knock: Knock, guest: &Guest) -> io::Result<()> {
-    let from = knock.from.clone();
     let late = |_elapsed| io::Error::new(io::ErrorKind::TimedOut, "the handshake timed out");
     let welcomed = timeout(HANDSHAKE_LIMIT, handshake(service, knock)).await.map_err(late)??;
     let (stream, hello) = welcomed;
@@ -141,7 +140,7 @@ async fn connection(service: &Service, knock: Knock, guest: &Guest) -> io::Resul
     }
     guest.recognise();
     let mut session = Session { service, peer: hello.member, led: None, receiving: Vec::new() };
-    let ended = serve(&mut session, stream, &hello, &from).await;
+    let ended = serve(&mut session, stream, &hello).await;
     if let (Purpose::Heartbeat, Some(leader), Some(lease)) = (hello.purpose, session.led, hello.lease_ms)
         && !service.acquaintances.cluster_level().is_first()
         && let Err(why) = session.succeed(leader, Millis(lease)).await
@@ -151,18 +150,13 @@ async fn connection(service: &Service, knock: Knock, guest: &Guest) -> io::Resul
     ended
 }
 
-async fn serve(
-    session: &mut Session<'_>,
-    mut stream: Box<dyn Stream>,
-    hello: &Hello,
-    from: &str,
-) -> io::Result<()> {
+async fn serve(session: &mut Session<'_>, mut stream: Box<dyn Stream>, hello: &Hello) -> io::Result<()> {
     let idle = |_elapsed| io::Error::new(io::ErrorKind::UnexpectedEof, "idle");
     loop {
         let frame = timeout(IDLE_LIMIT, frame::read(&mut stream, FRAME_BYTES_MAX)).await.map_err(idle)??;
         if let Some(card) = &hello.card {
             let standing = &session.service.acquaintances.standing;
-            standing.admit_caller(hello.member, card.run, from).map_err(io::Error::other)?;
+            standing.admit_caller(hello.member, card.run).map_err(io::Error::other)?;
         }
         if hello.purpose == Purpose::Message && frame.kind == Kind::Message {
             session.message(frame.body);

@@ -26,6 +26,8 @@ const NEWS_AGE_MAX: Duration = Duration::from_secs(30);
 pub enum Concern {
     /// It has less than it once had, and does not vote.
     OldCopy,
+    /// It is an old copy, and may have helped to elect a leader that lacks confirmed changes before that was found.
+    FoundLate,
     /// It has committed entries that the leader lacks.
     Diverged,
     /// A second process calls under its id, from this address.
@@ -37,6 +39,16 @@ pub enum Concern {
     Clock {
         ahead_ms: i64,
     },
+}
+
+impl Concern {
+    /// True if the member is part of no quorum while this lasts.
+    pub fn costs_its_vote(&self) -> bool {
+        match self {
+            Concern::OldCopy | Concern::FoundLate | Concern::Diverged | Concern::Removed => true,
+            Concern::Clone { .. } | Concern::Clock { .. } => false,
+        }
+    }
 }
 
 /// Why a call or connection is held back.
@@ -79,6 +91,8 @@ struct Peer {
     card: Option<(Card, Instant)>,
     /// Another process that called under its id, and whether `run` has answered since. After a restart it would not have.
     caller: Option<(u64, bool)>,
+    /// The same for a hello that was refused for that.
+    refused: Option<(u64, bool)>,
     clone: Option<(String, Instant)>,
     heartbeats: Option<SocketAddr>,
 }
@@ -102,6 +116,8 @@ pub(crate) struct Standing {
     pub(crate) run: u64,
     pub(crate) disk: Arc<Disk>,
     born: Option<u64>,
+    /// The end of the log when this process started.
+    opened_with: Option<LogId>,
     state: Shared,
     /// Set before the first handshake.
     pub(crate) metrics: OnceLock<watch::Receiver<RaftMetrics<u64, Address>>>,
@@ -119,7 +135,7 @@ impl Standing {
         state: Shared,
         born: Option<u64>,
     ) -> Result<Self, DiskError> {
-        let past = disk.past()?;
+        let (past, opened_with) = (disk.past()?, disk.bounds()?.last);
         let known = Known {
             stage: if past.old_copy { Stage::Asking(BTreeMap::new()) } else { Stage::Sound },
             seen: past.seen.clone(),
@@ -132,7 +148,19 @@ impl Standing {
         };
         let (metrics, writing, greet) = Default::default();
         let (known, news) = (Mutex::new(known), watch::Sender::new(()));
-        Ok(Standing { me, run: rand::random(), disk, born, state, metrics, known, writing, greet, news })
+        Ok(Standing {
+            me,
+            run: rand::random(),
+            disk,
+            born,
+            opened_with,
+            state,
+            metrics,
+            known,
+            writing,
+            greet,
+            news,
+        })
     }
 
     pub(crate) fn known(&self) -> MutexGuard<'_, Known> {
@@ -168,6 +196,7 @@ impl Standing {
             let mut past = known.past.clone();
             (past.seen, past.copied, past.born) = (known.seen.clone(), known.copied, self.born);
             past.old_copy = known.stage != Stage::Sound;
+            past.found_late &= past.old_copy;
             past
         };
         change(&mut past);
@@ -186,6 +215,7 @@ impl Standing {
             mark: known.past.mark(),
             yours: known.seen.get(&peer).copied(),
             old_copy: known.stage != Stage::Sound,
+            found_late: known.past.found_late,
             copied: known.copied,
             diverged: known.diverged,
             removed_at,
@@ -201,7 +231,7 @@ impl Standing {
         if self.is_removed(peer) {
             return Ok(self.card_for(peer));
         }
-        self.admit_caller(peer, card.run, from)?;
+        self.admit_caller(peer, card.run).inspect_err(|_| self.note_clone(peer, card.run, from))?;
         self.check(peer, card).await?;
         let mut ours = self.card_for(peer);
         if card.old_copy {
@@ -239,7 +269,9 @@ impl Standing {
         let mut known = self.known();
         let them = known.peers.entry(peer).or_default();
         them.run = Some(card.run);
-        them.caller = them.caller.filter(|(run, _)| *run != card.run).map(|(run, _)| (run, true));
+        for other in [&mut them.caller, &mut them.refused] {
+            *other = other.filter(|(run, _)| *run != card.run).map(|(run, _)| (run, true));
+        }
         if let (Stage::Asking(witnesses), Some(witness)) = (&mut known.stage, &card.witness) {
             witnesses.insert(peer, witness.clone());
         }
@@ -265,7 +297,9 @@ impl Standing {
     /// Finds out whether we are an old copy.
     async fn check(&self, peer: u64, card: &Card) -> Result<(), DiskError> {
         let Some(lost) = card.yours.filter(|mark| !self.known().past.covers(*mark)) else { return Ok(()) };
-        if std::mem::replace(&mut self.known().stage, Stage::Asking(BTreeMap::new())) == Stage::Sound {
+        let is_news =
+            std::mem::replace(&mut self.known().stage, Stage::Asking(BTreeMap::new())) == Stage::Sound;
+        if is_news {
             tracing::warn!(
                 told_by = %MemberId(peer),
                 "this member's data is older than what it once confirmed: it was rolled back or cloned. It does not vote \
@@ -273,20 +307,35 @@ impl Standing {
             );
         }
         self.greet.notify_one();
-        self.record(|past| past.own_up(lost, self.run)).await
+        let leadership = |last: Option<LogId>| last.map(|id| (id.term, id.member));
+        let is_late = is_news && leadership(self.disk.bounds()?.last) != leadership(self.opened_with);
+        self.record(|past| {
+            past.own_up(lost, self.run);
+            past.found_late |= is_late;
+        })
+        .await
     }
 
     /// Refuses a process that is alive beside the one at the member's address.
-    pub(crate) fn admit_caller(&self, peer: u64, run: u64, from: &str) -> Result<(), Unfit> {
-        let mut known = self.known();
-        let Some(them) = known.peers.get_mut(&peer).filter(|it| it.caller == Some((run, true))) else {
+    pub(crate) fn admit_caller(&self, peer: u64, run: u64) -> Result<(), Unfit> {
+        if self.known().peers.get(&peer).is_none_or(|it| it.caller != Some((run, true))) {
             return Ok(());
-        };
-        let host = from.rsplit_once(':').map_or(from, |(host, _)| host);
-        them.clone = Some((host.to_owned(), Instant::now()));
+        }
         // The clone may have taken the address over.
         self.greet.notify_one();
         Err(Unfit::Clone(MemberId(peer)))
+    }
+
+    /// Operators are told only of one that goes on calling: late packets of a process that was restarted look like a clone, once.
+    fn note_clone(&self, peer: u64, run: u64, from: &str) {
+        let mut known = self.known();
+        let them = known.peers.entry(peer).or_default();
+        if them.refused == Some((run, true)) {
+            let host = from.rsplit_once(':').map_or(from, |(host, _)| host);
+            them.clone = Some((host.to_owned(), Instant::now()));
+        } else {
+            them.refused = Some((run, false));
+        }
     }
 
     /// Whether we may campaign and lead.
@@ -369,6 +418,7 @@ impl Standing {
         }
         for (id, card) in cards.into_iter().filter(|(id, _)| *id == self.me || self.is_member(*id)) {
             found.extend(card.old_copy.then_some((id, Concern::OldCopy)));
+            found.extend(card.found_late.then_some((id, Concern::FoundLate)));
             found.extend(card.diverged.then_some((id, Concern::Diverged)));
             let ahead_ms = card.system.saturating_sub(agreed);
             found.extend((!time::agree(card.system, agreed)).then_some((id, Concern::Clock { ahead_ms })));
@@ -393,6 +443,23 @@ mod tests {
         three.standing().known().steady += 3_600_000;
         assert!(time::agree(three.time_offset(), right));
         until("its steady clock has followed", || time::agree(three.standing().known().steady, right)).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn only_a_process_that_calls_after_its_refusal_is_told_as_a_clone() {
+        let cluster = Cluster::new(1).await;
+        let standing = cluster.node(1).store.standing();
+        let card = |run| Card { run, ..Card::default() };
+        let mut told = vec![];
+        for _ in 0..3 {
+            let is_refused = standing.called(2, &card(7), "elsewhere:1").await.is_err();
+            told.push((
+                is_refused,
+                standing.concerns().iter().any(|(_, it)| matches!(it, Concern::Clone { .. })),
+            ));
+            standing.answered(2, &card(8)).await.unwrap();
+        }
+        assert_eq!(told, [(false, false), (true, false), (true, true)]);
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -27,9 +27,15 @@ pub fn mono() -> Mono {
 /// The cluster's time less [`mono`]; 0 in a process that is no member.
 static OFFSET: AtomicI64 = AtomicI64::new(0);
 
-/// From here on [`wall`] is the cluster's time, whatever this machine's wall clock does.
-pub(crate) fn follow(offset: i64) {
-    OFFSET.store(offset, Relaxed);
+/// From here on [`wall`] is the cluster's time, whatever this machine's wall clock does. Runs until the store is gone.
+pub(crate) async fn follow(store: raft_store::Store) {
+    let mut news = store.news();
+    loop {
+        OFFSET.store(store.time_offset(), Relaxed);
+        if news.changed().await.is_err() {
+            return;
+        }
+    }
 }
 
 /// The time of day in milliseconds since 1970: the cluster's in a member, otherwise this machine's.

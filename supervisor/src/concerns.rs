@@ -1,16 +1,16 @@
-//! Acts on what the store finds out about members: sets this process's time, tells people, and disarms a cluster whose state
-//! may be out of date.
+//! Acts on what the store finds out about members: tells people, and disarms a cluster whose state may be out of date.
 
 use crate::{clock, time};
 use policies::{Command, MemberId, Millis, Proposal};
 use raft_store::{Concern, Store};
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
-/// How soon a copied store notices that it leads. It has no lease until then, so only refused attempts depend on this.
+/// How soon a member that must disarm the cluster notices that it leads. It has no lease until then, so only refused attempts depend on this.
 const COPY_LOOKS_EVERY: Duration = Duration::from_millis(50);
-/// How long a member keeps an event in case it becomes the leader: an old copy's return causes an election.
+/// How long a member keeps an event while another leads, in case it becomes the leader: an old copy's return causes an election.
 const NOTE_KEPT_FOR: Duration = Duration::from_secs(10);
 
 /// What is wrong with the member, and the next step.
@@ -20,6 +20,10 @@ pub(crate) fn words(id: MemberId, concern: &Concern) -> (String, String) {
         Concern::OldCopy => (
             "its data was rolled back to an older copy, so it does not vote".to_owned(),
             "start every other voter; it then catches up by itself. If one is lost for good, see docs/recovery.md".to_owned(),
+        ),
+        Concern::FoundLate => (
+            "it took part in an election before its rollback was noticed, so confirmed changes may be lost".to_owned(),
+            "repeat the orders that `hactl events` lacks, then run `hactl verify`".to_owned(),
         ),
         Concern::Diverged => (
             "holds confirmed changes that the cluster has lost in a rollback of other members".to_owned(),
@@ -45,23 +49,31 @@ pub(crate) fn words(id: MemberId, concern: &Concern) -> (String, String) {
 }
 
 /// Runs until the store is gone.
-pub(crate) async fn tend(store: Store) {
+pub async fn tend(store: Store) {
     let mut news = store.news();
     let mut told: Vec<(MemberId, Discriminant<Concern>)> = vec![];
+    let mut old_copies = OldCopies::default();
     let mut entries: Vec<(Instant, Command)> = vec![];
     loop {
-        clock::follow(store.time_offset());
-        let concerns = store.concerns();
+        let (concerns, now) = (store.concerns(), Instant::now());
         for (id, concern) in concerns.iter().filter(|(id, it)| !told.contains(&(*id, discriminant(it)))) {
             let (what, next) = words(*id, concern);
             tracing::warn!("member {id}: {what}; {next}");
             let text = format!("{id}: {what}");
-            let entry =
-                if *concern == Concern::Diverged { distrust(&store, text) } else { Command::Note { text } };
-            entries.push((Instant::now(), entry));
+            let is_loss = matches!(concern, Concern::Diverged | Concern::FoundLate);
+            entries.push((now, if is_loss { distrust(&store, text) } else { Command::Note { text } }));
         }
         told = concerns.iter().map(|(id, it)| (*id, discriminant(it))).collect();
-        entries.retain(|(since, _)| since.elapsed() < NOTE_KEPT_FOR);
+        if old_copies.become_most(&concerns, &store.voters(), now) {
+            let reason = "most members were rolled back, so confirmed changes may be lost".to_owned();
+            tracing::warn!("{reason}; repeat the orders that `hactl events` lacks, then run `hactl verify`");
+            entries.push((now, distrust(&store, reason)));
+        }
+        if store.leader().is_none() {
+            entries.iter_mut().for_each(|(since, _)| *since = now);
+        }
+        entries.retain(|(since, _)| now.duration_since(*since) < NOTE_KEPT_FOR);
+        store.withhold_lease(disarms(&entries));
         if store.is_leader() {
             if store.is_copy() && disarm_copy(&store).await {
                 store.accept_copy();
@@ -71,11 +83,37 @@ pub(crate) async fn tend(store: Store) {
             {
                 entries.remove(0);
             }
+            store.withhold_lease(disarms(&entries));
         }
-        let limit = if store.is_copy() { COPY_LOOKS_EVERY } else { NOTE_KEPT_FOR };
+        let limit = if store.is_copy() || disarms(&entries) { COPY_LOOKS_EVERY } else { NOTE_KEPT_FOR };
         if let Ok(Err(_gone)) = timeout(limit, news.changed()).await {
             return;
         }
+    }
+}
+
+fn disarms(entries: &[(Instant, Command)]) -> bool {
+    entries.iter().any(|(_, entry)| !matches!(entry, Command::Note { .. }))
+}
+
+/// When each member was last known as an old copy. One may have caught up by the time the next is found.
+#[derive(Default)]
+struct OldCopies(BTreeMap<MemberId, Instant>);
+
+impl OldCopies {
+    /// True once, when they become a majority: what only they had confirmed is on no disk any more.
+    fn become_most(
+        &mut self,
+        concerns: &[(MemberId, Concern)],
+        voters: &BTreeSet<MemberId>,
+        now: Instant,
+    ) -> bool {
+        let are_most =
+            |old: &Self| voters.iter().filter(|id| old.0.contains_key(id)).count() * 2 > voters.len();
+        let were_most = are_most(self);
+        self.0.retain(|_, last| now.duration_since(*last) < NOTE_KEPT_FOR);
+        self.0.extend(concerns.iter().filter(|(_, it)| *it == Concern::OldCopy).map(|(id, _)| (*id, now)));
+        are_most(self) && !were_most
     }
 }
 
@@ -98,4 +136,20 @@ async fn propose(store: &Store, command: Command) -> bool {
     let proposal = Proposal { at: clock::wall(), by: format!("member/{}", store.me()), command };
     let answer = store.propose(proposal).await;
     answer.inspect_err(|error| tracing::info!(%error, "cannot record a member's problem yet")).is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_copies_count_together_only_if_they_are_found_together() {
+        let (voters, start) = ((1..=3).map(MemberId).collect(), Instant::now());
+        let mut old_copies = OldCopies::default();
+        let mut found = |id, seconds| {
+            let now = start + Duration::from_secs(seconds);
+            old_copies.become_most(&[(MemberId(id), Concern::OldCopy)], &voters, now)
+        };
+        assert_eq!([found(1, 0), found(2, 60), found(3, 62), found(3, 63)], [false, false, true, false]);
+    }
 }

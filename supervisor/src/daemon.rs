@@ -116,6 +116,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     };
     let tls = credentials.api_server().map_err(DaemonError::Tls)?;
     let mut notices = JoinSet::new();
+    notices.spawn(crate::clock::follow(store.clone()).map(Ok));
     notices.spawn(crate::concerns::tend(store.clone()).map(Ok));
     notices.spawn(notices::run(home.clone(), state.clone(), certificates.into()));
     let lock = api::WriteLock::default();

@@ -11,7 +11,7 @@ pub mod backup;
 pub mod client;
 pub mod clock;
 pub mod clouds;
-mod concerns;
+pub mod concerns;
 pub mod config;
 mod consoles;
 pub mod daemon;
