@@ -104,7 +104,7 @@ fn refusal_finding(refusal: &Refusal) -> FenceFinding {
         Refusal::WrongIdentity { expected, found } => {
             (FenceFault::Identity, &format!("expected GUID {expected}, found {found}"))
         }
-        Refusal::LeaseEnded | Refusal::Withdrawn | Refusal::TokenTooOld { .. } => {
+        Refusal::LeaseEnded | Refusal::Withdrawn | Refusal::MemberNeeded(_) | Refusal::TokenTooOld { .. } => {
             (FenceFault::Unreadable, &refusal.to_string())
         }
     };

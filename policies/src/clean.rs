@@ -61,6 +61,7 @@ fn needs_a_person(intent: &Intent) -> Option<String> {
             | Refusal::NotConfigured(_) => intent.trouble(),
             Refusal::LeaseEnded
             | Refusal::Withdrawn
+            | Refusal::MemberNeeded(_)
             | Refusal::NotAdmitted(_)
             | Refusal::Unreachable(_)
             | Refusal::TokenTooOld { .. } => None,

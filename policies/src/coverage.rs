@@ -137,7 +137,7 @@ impl Coverage {
         let ladders = policies.map(|(name, record)| (name.clone(), record.policy.spares.ladder())).collect();
         let (ladders, troubles, candidates) = (&ladders, &troubles, candidates.as_slice());
         Survey { state, now: view.at, ladders, candidates, troubles, classes: vec![] }
-            .take(view.fence_faults(state))
+            .take(view.fence_faults(state), &view.needed)
     }
 
     /// Instances that would not come back by themselves.
@@ -205,7 +205,11 @@ struct Census<'a> {
 }
 
 impl<'a> Survey<'a> {
-    fn take(mut self, fences: BTreeMap<NodeId, FenceReadiness>) -> Coverage {
+    fn take(
+        mut self,
+        fences: BTreeMap<NodeId, FenceReadiness>,
+        needed: &BTreeMap<NodeId, Waiting>,
+    ) -> Coverage {
         let troubles = self.troubles.0.values().cloned().collect();
         let mut coverage = Coverage { troubles, fences, ..Coverage::default() };
         let mut domains: BTreeMap<Domain, Vec<(&'a InstanceRecord, &'a NodeRecord)>> = BTreeMap::new();
@@ -221,6 +225,7 @@ impl<'a> Survey<'a> {
             }
             let trouble = |check: &Check| self.troubles.about(check);
             let obstacle = obstacle(self.state, record, from)
+                .or_else(|| needed.get(&record.node).cloned())
                 .or_else(|| {
                     unfenceable(
                         self.state,

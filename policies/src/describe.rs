@@ -78,6 +78,7 @@ impl ClusterState {
             tell(format!("instance/{}", instance.name), new);
         }
         self.check_claims()?;
+        self.check_members()?;
         if self.level >= vocabulary::Level::PROOFS {
             self.check_bmcs(&changed_bmcs)?;
         }

@@ -18,6 +18,7 @@ use crate::pace::pause_after;
 use crate::plan::{Phase, Verdict};
 use crate::planner::{Desk, Wishes, plan};
 use crate::proposals::{Proposals, topics};
+use crate::quorum::Quorum;
 use crate::readiness::{Checked, Checks};
 use crate::schedule::Schedule;
 use crate::sights::Sights;
@@ -53,6 +54,8 @@ pub enum Input {
     Leader { leader: Option<MemberId> },
     /// The voters of the cluster.
     Voters(Vec<MemberId>),
+    /// The members whose data is out of date, so that they are part of no quorum.
+    Unfit(Vec<MemberId>),
     /// The highest level that every member, voter or not, is known to support.
     Supported(Level),
     /// News of the watch table.
@@ -123,6 +126,8 @@ pub enum Output {
         /// A refusal is the effect's outcome.
         means: Result<Means, Refusal>,
     },
+    /// Hand the leadership over to this member.
+    HandOver(MemberId),
     /// Ask the node's kernel.
     Ask(Ask),
     /// Read the node's power.
@@ -279,6 +284,7 @@ impl Engine {
                 self.memory.missed.retain(|member| voters.contains(member));
                 self.memory.heard.retain(|member, _| voters.contains(member));
             }
+            Input::Unfit(members) => self.memory.unfit = members.into_iter().collect(),
             Input::Supported(level) => self.memory.supported = level,
             Input::Changed { node, change } => {
                 let Some(record) = self.state.nodes.get(&node) else { return };
@@ -287,6 +293,11 @@ impl Engine {
                     self.ask(node.clone(), now, outputs);
                 }
                 self.witnesses.set(&node, self.witness(&node));
+                if let Change::Silent { .. } | Change::LastGasp(_) = change
+                    && let Some(member) = self.state.member_on(&node).filter(|member| *member != self.me)
+                {
+                    self.memory.outdate(member, now);
+                }
                 if self.sights.heard_in(&node).is_none() && self.leads().is_some() {
                     self.read_power(&node, now, outputs);
                 }
@@ -446,6 +457,14 @@ impl Engine {
     /// What it would plan now, if it led.
     pub(crate) fn plan_now(&self, now: Now) -> Wishes {
         plan(&self.desk(self.leads.unwrap_or_default(), BTreeSet::new(), now))
+    }
+
+    /// The nodes whose member the quorum needs, each with the reason.
+    pub(crate) fn needed_nodes(&self, now: Mono) -> BTreeMap<NodeId, Waiting> {
+        let Some(leader) = self.leads else { return BTreeMap::new() };
+        let quorum = Quorum { state: &self.state, memory: &self.memory, leader, now };
+        let needed = |node: &NodeId| Some((node.clone(), quorum.without(node).err()?));
+        self.state.member_nodes().into_values().filter_map(needed).collect()
     }
 
     pub(crate) fn me(&self) -> MemberId {

@@ -93,19 +93,31 @@ pub(crate) fn is_settled(record: &NodeRecord, memory: &Memory, now: Mono) -> boo
         && !memory.gray_since.contains_key(node)
 }
 
-/// Judges one node that is expected to be alive.
-pub(crate) fn judge(record: &NodeRecord, rules: &Detection, memory: &Memory, now: Mono) -> Judgement {
+/// Judges one node that is expected to be alive. `inside`: the member that runs on it.
+pub(crate) fn judge(
+    record: &NodeRecord,
+    inside: Option<MemberId>,
+    rules: &Detection,
+    memory: &Memory,
+    now: Mono,
+) -> Judgement {
     let node = &record.node.name;
     // What the cluster once believed alive counts as known even to a member that has just started.
     let known = !matches!(record.verdict, Verdict::Unknown);
     let needed = rules.members_min.unwrap_or(memory.majority());
+    // A member that is silent with its node cannot vote on it, so neither its vote nor its failure domain is waited for.
+    let is_silent = |member: &MemberId| memory.fresh_reports(now).all(|report| report.member != *member);
+    let lost = inside.filter(|member| memory.voters.contains(member)).filter(is_silent);
+    let others = u32::try_from(memory.voters.len().saturating_sub(1)).unwrap_or(u32::MAX);
+    let needed = if lost.is_some() { needed.min(others.max(memory.majority())) } else { needed };
     // What a database says of its power is no evidence.
     let power = memory.power(node).filter(|_| !record.node.is_power_hearsay());
     let power =
         power.filter(|power| *power == Power::On || record.is_off_evidence(memory.is_heard(node, now)));
     let mut evidence = Evidence { power, needed, ..Evidence::default() };
     let (mut dead, mut limps, mut lives, mut unclear) = (0, 0, 0, 0);
-    let mut domains = BTreeSet::new();
+    let last_report = lost.and_then(|member| memory.reports.get(&member));
+    let mut domains = BTreeSet::from_iter(last_report.map(|(report, _)| report.domain.as_str()));
     let mut panicked = false;
     for (member, (report, at)) in &memory.reports {
         if now.since(*at) > REPORT_AGE_MAX {

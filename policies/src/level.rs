@@ -99,7 +99,12 @@ impl Documents {
             || self.providers.iter().any(|provider| provider.kind.agent().is_some());
         let trusts =
             |it: &Provider| matches!(&it.kind, ProviderKind::Openstack { trust, .. } if !trust.is_empty());
-        if has_agents || self.providers.iter().any(trusts) { Level::PROOFS } else { Level::FIRST }
+        let has_members = self.instances.iter().any(|instance| instance.member.is_some());
+        if has_agents || has_members || self.providers.iter().any(trusts) {
+            Level::PROOFS
+        } else {
+            Level::FIRST
+        }
     }
 }
 

@@ -75,6 +75,8 @@ impl LastPower {
 pub(crate) struct Memory {
     /// The voters of the Raft cluster.
     pub(crate) voters: BTreeSet<MemberId>,
+    /// Members that report, but whose data is out of date: they are part of no quorum.
+    pub(crate) unfit: BTreeSet<MemberId>,
     /// The highest level that every member supports.
     pub(crate) supported: Level,
     /// The newest report of each member, our own included, and a moment of ours after which it was written.
@@ -114,6 +116,8 @@ pub(crate) struct Memory {
     pub(crate) fences: FenceChecks,
     /// The last moment at which a hold kept this leader from acting.
     pub(crate) held: Option<Mono>,
+    /// When this member last tried to hand its leadership over, and to whom.
+    pub(crate) handed_over: Option<(Mono, MemberId)>,
     /// When this member took over; older intents may be in flight until then and longer.
     pub(crate) took_over: Mono,
 }
@@ -122,6 +126,18 @@ impl Memory {
     /// More than half of the voters.
     pub(crate) fn majority(&self) -> u32 {
         u32::try_from(self.voters.len() / 2 + 1).unwrap_or(u32::MAX)
+    }
+
+    /// True if the member's report counts, and it can be part of a quorum.
+    pub(crate) fn takes_part(&self, member: MemberId, now: Mono) -> bool {
+        !self.unfit.contains(&member) && self.fresh_reports(now).any(|report| report.member == member)
+    }
+
+    /// The member's node has fallen silent: what it has reported counts no longer. If it lives, its next report does.
+    pub(crate) fn outdate(&mut self, member: MemberId, now: Mono) {
+        if let Some((_, at)) = self.reports.get_mut(&member) {
+            *at = Mono(now.0.saturating_sub(REPORT_AGE_MAX.0 + 1)).min(*at);
+        }
     }
 
     /// Takes another member's report. How old it is only a moment of ours tells that its writer knew of; without one it

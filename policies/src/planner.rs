@@ -6,6 +6,7 @@ mod caution;
 mod claim;
 mod drill;
 mod evidence;
+mod members;
 mod ordered;
 mod start;
 
@@ -24,7 +25,7 @@ use crate::waiting::{Subject, Waiting};
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
-use vocabulary::{Action, Check, Effect};
+use vocabulary::{Action, Check, Effect, Refusal};
 
 /// The pause between tries of a step grows up to this many times `retry_after`. Lower: more entries in the log for a
 /// dead device. Higher: a repaired device is noticed later.
@@ -41,6 +42,10 @@ pub(crate) struct Wishes {
     pub(crate) commands: Vec<Command>,
     /// Committed intents that are not being carried out by this process, each with its time limit.
     pub(crate) effects: Vec<(Effect, Millis)>,
+    /// Committed intents that end without being sent.
+    pub(crate) refused: Vec<(LogIndex, Refusal)>,
+    /// If the leader is to hand over: who can lead instead.
+    pub(crate) heirs: Vec<MemberId>,
     /// Why nothing more happens.
     pub(crate) waiting: BTreeMap<Subject, Vec<Waiting>>,
 }
@@ -98,6 +103,7 @@ fn plan_for(desk: &Desk, nodes: &[&NodeRecord], instances: &[&InstanceRecord]) -
         desk.instance(record, &mut wishes);
     }
     desk.drills(nodes, &mut wishes);
+    wishes.begin_before_handing_over();
     wishes
 }
 
@@ -106,6 +112,7 @@ impl Wishes {
         self.commands.push(Command::Lead { leader, step });
     }
     fn wait(&mut self, subject: Subject, why: Waiting) {
+        self.note_heirs(&why);
         let reasons = self.waiting.entry(subject).or_default();
         match (reasons.last_mut(), why) {
             // One sentence for all that is under way.
@@ -139,7 +146,8 @@ impl<'a> Desk<'a> {
             return wishes.wait(subject, Waiting::PlanRunning { plan: plan.id });
         }
         let Some((name, policy)) = self.state.policy_of_node(node) else { return };
-        match self.standing().may_begin(record, &Cause::Ordered, &policy.policy.brakes) {
+        let gates = self.standing().may_begin(record, &Cause::Ordered, &policy.policy.brakes);
+        match gates.and_then(|gates| Ok(gates.into_iter().chain(self.may_stop(node)?).collect())) {
             Err(why) => wishes.wait(subject, why),
             Ok(gates) => {
                 let decision = Decision {
@@ -217,6 +225,8 @@ impl<'a> Desk<'a> {
             risk.map(|risk| Gate { name: "last resort".to_owned(), found: format!("{spare}: {risk}") }),
         );
         gates.extend(self.leave(&wish, &cause, &policy.policy.acting, &spare)?);
+        // Last, so that no leader hands over for a failover that cannot begin.
+        gates.extend(self.may_stop(&from.node.name)?);
         Ok(Decision {
             instance: Some(instance.name.clone()),
             from: from.node.name.clone(),
@@ -292,6 +302,11 @@ impl<'a> Desk<'a> {
         let Some(record) = self.state.policies.get(&plan.decision.policy.0) else { return };
         let (policy, before) = (&record.policy, wishes.commands.len());
         match plan.phase {
+            Phase::Reserved | Phase::Stopping | Phase::Fencing
+                if let Err(why) = self.may_stop(&plan.decision.from) =>
+            {
+                wishes.wait(Subject::Plan(plan.id), why);
+            }
             Phase::Reserved | Phase::Stopping | Phase::Fencing => match self.stopping(plan, policy) {
                 Some((action, limit)) => self.take_within(plan, policy, &action, limit, wishes),
                 None => self.fence(plan, policy, wishes),
@@ -476,6 +491,7 @@ impl<'a> Desk<'a> {
                     | Waiting::FirstHeartbeat { .. }
                     | Waiting::StartsCold { .. }
                     | Waiting::CrashDump { .. }
+                    | Waiting::HandsOver { .. }
             )
         };
         // What drains or dumps, or is under way for the first time, goes on by itself.

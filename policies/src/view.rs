@@ -31,6 +31,9 @@ pub struct View {
     /// What providers say beforehand of ports, volumes and boot images; known to the leader only.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub checks: Vec<Checked>,
+    /// Nodes whose member the quorum needs, each with the reason; known to the leader only.
+    #[serde(skip)]
+    pub needed: BTreeMap<NodeId, Waiting>,
     /// See [`Engine::differences`].
     #[serde(skip)]
     pub differences: u64,
@@ -103,6 +106,7 @@ impl Engine {
             leads: self.leads(),
             not_acting: self.not_acting(),
             checks: self.checks(now.mono),
+            needed: self.needed_nodes(now.mono),
             differences: self.differences(),
             ..View::default()
         };

@@ -98,6 +98,20 @@ pub enum Waiting {
         now: u32,
         max: u32,
     },
+    /// Without the member on this node, the voters that are up and stay up would be no majority.
+    QuorumNeeds {
+        node: NodeId,
+        member: MemberId,
+        /// Voters that are down, or about to be stopped.
+        missing: Vec<MemberId>,
+    },
+    /// The leader runs on the node, and could not finish what it begins.
+    HandsOver {
+        node: NodeId,
+        member: MemberId,
+        /// Who can lead instead.
+        heirs: Vec<MemberId>,
+    },
     /// Decided, but outside of the windows in which the policy may act as it does inside.
     OutsideWindow {
         /// When the next window begins.
@@ -286,6 +300,22 @@ impl fmt::Display for Waiting {
                     f,
                     "fencing limit reached ({now} in 10 min, limit {max}); each fence counts for 10 min"
                 )
+            }
+            Waiting::QuorumNeeds { node, member, missing } => {
+                write!(
+                    f,
+                    "member {} runs on {node}, and the cluster would have no quorum without it; ",
+                    member.0
+                )?;
+                let ids: Vec<String> = missing.iter().map(|member| member.0.to_string()).collect();
+                match ids.as_slice() {
+                    [] => write!(f, "add two more members"),
+                    [one] => write!(f, "wait until member {one} is back, or start it"),
+                    several => write!(f, "wait until members {} are back, or start them", several.join(", ")),
+                }
+            }
+            Waiting::HandsOver { node, member, .. } => {
+                write!(f, "the leader, member {}, runs on {node}; wait until it has handed over", member.0)
             }
             Waiting::OutsideWindow { begins, meanwhile } => {
                 let begins = minute(*begins);

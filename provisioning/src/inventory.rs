@@ -399,6 +399,7 @@ impl Scribe<'_> {
             boot: Some(boot),
             needs: BTreeMap::new(),
             requires: Requirements::default(),
+            member: None,
         }))
     }
 

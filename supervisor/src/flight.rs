@@ -141,6 +141,7 @@ impl Recorder {
             | Input::Installed(_)
             | Input::Leader { .. }
             | Input::Voters(_)
+            | Input::Unfit(_)
             | Input::Supported(_)
             | Input::Report(_)
             | Input::Found { .. }

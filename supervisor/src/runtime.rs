@@ -126,6 +126,7 @@ struct Loop<O: Outside> {
     results: mpsc::Sender<Finding>,
     tasks: JoinSet<()>,
     voters: Vec<MemberId>,
+    unfit: Vec<MemberId>,
     supported: Level,
     viewed: Instant,
     view_every: Duration,
@@ -171,6 +172,7 @@ impl<O: Outside> Runtime<O> {
             results,
             tasks,
             voters,
+            unfit: vec![],
             supported: Level::FIRST,
             viewed,
             view_every: self.view_every,
@@ -315,6 +317,7 @@ impl<O: Outside> Loop<O> {
             self.listen();
             self.look_at_clouds();
             self.finish_member_change();
+            self.look_at_members();
         }
         if self.viewed.elapsed() >= self.view_every.max(pause) {
             self.viewed = Instant::now();
@@ -345,6 +348,15 @@ impl<O: Outside> Loop<O> {
             }
             None
         });
+    }
+
+    fn look_at_members(&mut self) {
+        let concerns = self.store.concerns().into_iter();
+        let unfit = Vec::from_iter(concerns.filter(|(_, it)| it.costs_its_vote()).map(|(member, _)| member));
+        if unfit != self.unfit {
+            self.unfit.clone_from(&unfit);
+            self.feed(Input::Unfit(unfit));
+        }
     }
 
     fn look_at_clouds(&mut self) {

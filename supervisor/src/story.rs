@@ -130,6 +130,7 @@ fn view(plan: PlanId) -> View {
     let missing = vec!["close port sw1/1 of n1".to_owned()];
     View {
         differences: 0,
+        needed: [].into(),
         member: MemberId(1),
         at: NOW,
         leads: Some(LeaderEpoch(4)),

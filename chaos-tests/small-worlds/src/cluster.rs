@@ -2,7 +2,7 @@
 //!
 //! Why it exists: the engines under test must begin with real, validated documents. What it never does: move anything.
 
-use super::rules::Rules;
+use super::rules::{Rules, Shortcut};
 use policies::*;
 
 /// How long a step of time is, and what it is longer than. The limits of the policy lie so far apart that only the
@@ -54,6 +54,11 @@ pub(crate) fn instance(number: usize) -> InstanceId {
     format!("w{}", number + 1).parse().unwrap()
 }
 
+/// The member inside the instance with this number; 1 and 2 are the engines.
+pub(crate) fn member_inside(number: usize) -> MemberId {
+    MemberId(number as u64 + 3)
+}
+
 /// The number of a volume: that of its instance.
 pub(crate) fn volume_number(volume: &VolumeId) -> usize {
     volume.as_str()[1..].parse::<usize>().unwrap() - 1
@@ -69,6 +74,9 @@ pub(crate) fn described(rules: &Rules) -> ClusterState {
     let mut state = ClusterState::default();
     // The presets would only make the states longer to print.
     state.policies.clear();
+    if rules.inside {
+        state.level = Level::NEWEST;
+    }
     let documents: Documents = toml::from_str(&document(rules)).unwrap();
     let orders = (0..rules.instances)
         .map(|number| Command::Evacuate { instance: instance(number), reason: "o".to_owned() });
@@ -98,6 +106,9 @@ fn document(rules: &Rules) -> String {
         let (name, node) = (instance(number), node(number));
         text += &format!("[[instance]]\nname = \"{name}\"\nnode = \"{node}\"\npolicy = \"cautious\"\n");
         text += &format!("volumes = [{{ provider = \"p\", volume = \"v{}\" }}]\n", number + 1);
+        if rules.inside && !rules.takes(Shortcut::MembersUndeclared) {
+            text += &format!("member = {}\n", member_inside(number).0);
+        }
         if rules.ports {
             text += &format!("networks = [{{ vlan = {} }}]\n", number + 1);
         }

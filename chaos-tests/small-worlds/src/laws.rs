@@ -22,11 +22,20 @@ pub enum Law {
     OwnerSpared,
     /// One running plan for each node, instance and spare.
     OnePlan,
+    /// The cluster never stops so many of its members that it has no quorum.
+    QuorumStays,
 }
 
 impl Law {
-    pub(crate) const ALL: [Law; 6] =
-        [Law::OneOwner, Law::OneAddress, Law::ProofFirst, Law::OneInstance, Law::OwnerSpared, Law::OnePlan];
+    pub(crate) const ALL: [Law; 7] = [
+        Law::OneOwner,
+        Law::OneAddress,
+        Law::ProofFirst,
+        Law::OneInstance,
+        Law::OwnerSpared,
+        Law::OnePlan,
+        Law::QuorumStays,
+    ];
 
     pub fn name(self) -> &'static str {
         match self {
@@ -36,6 +45,7 @@ impl Law {
             Law::OneInstance => "one instance",
             Law::OwnerSpared => "owner spared",
             Law::OnePlan => "one plan",
+            Law::QuorumStays => "quorum stays",
         }
     }
 
@@ -51,6 +61,7 @@ impl Law {
             }),
             Law::OwnerSpared => !world.harm.struck,
             Law::OnePlan => plans_share_nothing(world.truth()),
+            Law::QuorumStays => world.running_members().count() * 2 > world.rules().voters(),
         }
     }
 }

@@ -28,6 +28,7 @@ pub(crate) type Names = Arc<BTreeMap<u64, u64>>;
 #[derive(Clone)]
 pub(crate) struct Member {
     pub(crate) engine: Engine,
+    pub(crate) boot: BootId,
     pub(crate) names: Names,
     pub(crate) print: u64,
     /// True once an input was taken after the fingerprint.
@@ -44,7 +45,14 @@ thread_local! {
 impl Member {
     pub(crate) fn new(id: MemberId, boot: BootId) -> Self {
         let engine = Engine::new(id, boot, "d").always_audited();
-        Member { engine, names: Names::default(), print: 0, touched: true, history: hash_of(&(id.0, boot.0)) }
+        Member {
+            engine,
+            boot,
+            names: Names::default(),
+            print: 0,
+            touched: true,
+            history: hash_of(&(id.0, boot.0)),
+        }
     }
 
     pub(crate) fn handle(&mut self, now: Now, input: Input) -> Vec<Output> {

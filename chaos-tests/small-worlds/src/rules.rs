@@ -52,6 +52,8 @@ pub(crate) enum Shortcut {
     NoQuarantine,
     /// R10 half done: a leader that was deposed and elected again without noticing sends what it wanted before.
     LeaseOfAnyLeadership,
+    /// Members run inside the instances, and the documents do not say so.
+    MembersUndeclared,
 }
 
 /// A small world.
@@ -66,6 +68,8 @@ pub struct Rules {
     pub(crate) ports: bool,
     /// The storage refuses a second attachment.
     pub(crate) exclusive: bool,
+    /// Beside the two members that may lead, each instance holds a voter.
+    pub(crate) inside: bool,
     pub(crate) budget: Budget,
     pub(crate) shortcut: Option<Shortcut>,
 }
@@ -73,6 +77,10 @@ pub struct Rules {
 impl Rules {
     pub(crate) fn nodes(&self) -> usize {
         self.instances + self.spares
+    }
+
+    pub(crate) fn voters(&self) -> usize {
+        if self.inside { 2 + self.instances } else { 3 }
     }
 
     pub(crate) fn takes(&self, shortcut: Shortcut) -> bool {

@@ -3,7 +3,7 @@
 //! Why it exists: to bring two real engines into every order of events that their assumptions allow.
 //! What it never does: choose. Which events may happen is said in `moves.rs`, which must not in `laws.rs`.
 
-use super::cluster::{Span, described, node, number, volume_number};
+use super::cluster::{Span, described, member_inside, node, number, volume_number};
 use super::ground::Ground;
 use super::member::{Entry, Member, canonical, hash_of};
 use super::naive;
@@ -62,6 +62,8 @@ pub(crate) struct World {
     pub(crate) budget: Budget,
     pub(crate) harm: Harm,
     rules: Rules,
+    /// Members whose report the engines have had since time last passed.
+    reported: BTreeSet<u64>,
     now: u64,
     index: u64,
     print: u64,
@@ -87,6 +89,7 @@ impl World {
             budget: rules.budget,
             harm: Harm::default(),
             rules: *rules,
+            reported: BTreeSet::new(),
             now: 1,
             index,
             print: 0,
@@ -116,7 +119,8 @@ impl World {
 
     /// A member's process begins with the state that the store has.
     fn start(&mut self, member: usize, state: ClusterState) {
-        self.feed(member, Input::Voters([1, 2, 3].map(MemberId).to_vec()));
+        self.feed(member, Input::Voters((1..=self.rules.voters() as u64).map(MemberId).collect()));
+        self.reported.clear();
         self.feed(member, Input::Installed(Box::new(state)));
         let leader = Some(MemberId(self.leader as u64 + 1));
         self.feed(member, Input::Leader { leader });
@@ -159,6 +163,7 @@ impl World {
             | Output::CheckFence { .. }
             | Output::Check { .. }
             | Output::Ask { .. }
+            | Output::HandOver(_)
             | Output::Broadcast(_)
             | Output::Watch { .. }
             | Output::Unwatch { .. } => {}
@@ -411,11 +416,38 @@ impl World {
         }
     }
 
+    // ---- members inside instances -----------------------------------------------------------------------------
+
+    /// The engines, and the members whose instance has power and its volume.
+    pub(crate) fn running_members(&self) -> impl Iterator<Item = MemberId> {
+        let runs = |place: &usize| self.rules.inside && self.ground.access[*place] & self.ground.on != 0;
+        [MemberId(1), MemberId(2)]
+            .into_iter()
+            .chain((0..self.rules.instances).filter(runs).map(member_inside))
+    }
+
+    /// Each running member reports, and abstains on all nodes. The report of one that has stopped is fresh until time passes.
+    fn report(&mut self) {
+        for from in Vec::from_iter(self.running_members().filter(|it| !self.reported.contains(&it.0))) {
+            self.reported.insert(from.0);
+            for to in 0..2 {
+                let ours = Stamp { boot: self.members[to].boot, moment: self.now };
+                let report = Report {
+                    heard: [(MemberId(to as u64 + 1), ours)].into(),
+                    doubt: Some(SelfDoubt::NotAllBack { silent: 0, watched: 0 }),
+                    ..Report::empty(from, "d", Stamp { boot: BootId(0), moment: self.now })
+                };
+                self.feed(to, Input::Report(report));
+            }
+        }
+    }
+
     // ---- time --------------------------------------------------------------------------------------------------
 
     /// Time passes. What is still on its way after a long time never arrives, if the policy knows its devices.
     pub(crate) fn pass(&mut self, span: Span) {
         self.now += span.length().0;
+        self.reported.clear();
         let leader = self.leader;
         match span {
             Span::Retry => {}
@@ -434,6 +466,9 @@ impl World {
 
     /// Takes the fingerprint, after a change.
     pub(crate) fn seal(mut self) -> Self {
+        if self.rules.inside {
+            self.report();
+        }
         let now = self.now();
         let other = 1 - self.leader;
         if self.is_idle(other) {
@@ -461,7 +496,7 @@ impl World {
         let bag = self.bag.iter().map(|letter| (letter.action.to_string(), letter.sender));
         let bag: Vec<(String, Option<usize>)> = bag.collect();
         let members = [0, 1].map(|member| if idle[member] { 0 } else { self.members[member].print });
-        let who = (self.leader, self.aware, self.harm, self.budget);
+        let who = (self.leader, self.aware, self.harm, self.budget, &self.reported);
         self.print = hash_of(&(members, who, queues, jobs, bag, &self.ground));
         self
     }

@@ -22,7 +22,21 @@ const NONE: Budget = Budget {
 
 /// One instance on one node, and so many spares.
 const fn world(name: &'static str, spares: usize, budget: Budget) -> Rules {
-    Rules { name, instances: 1, spares, ports: false, exclusive: false, budget, shortcut: None }
+    Rules {
+        name,
+        instances: 1,
+        spares,
+        ports: false,
+        exclusive: false,
+        inside: false,
+        budget,
+        shortcut: None,
+    }
+}
+
+/// Two instances with a member each, of which the quorum needs one.
+const fn inside(name: &'static str, spares: usize, budget: Budget) -> Rules {
+    Rules { instances: 2, inside: true, ..world(name, spares, budget) }
 }
 
 /// Worlds in which no law may break.
@@ -103,6 +117,9 @@ pub fn safe() -> Vec<Rules> {
             instances: 2,
             ..world("two instances, two spares, another leader", 2, Budget { elections: 1, ..NONE })
         },
+        inside("members inside: another leader", 2, Budget { elections: 1, ..NONE }),
+        inside("members inside: a late copy, a timeout", 2, Budget { copies: 1, timeouts: 1, ..NONE }),
+        inside("members inside: a spare change", 3, Budget { changes: 1, ..NONE }),
         world(
             "all at once: leader, lie, self-boot, spare change",
             2,
@@ -135,6 +152,7 @@ pub fn naive() -> Vec<(Rules, Law)> {
             ),
             Law::OneOwner,
         ),
+        (takes(MembersUndeclared, inside("members inside, and nobody knows", 2, NONE)), Law::QuorumStays),
         (takes(AckIsProof, world("accepted counts as off", 1, NONE)), Law::ProofFirst),
         (takes(Reset, world("reset in place of off", 1, NONE)), Law::OneOwner),
         (

@@ -345,6 +345,7 @@ impl InstanceDescription {
             boot: Some(Boot { provider: rack.clone(), image: self.image.clone() }),
             needs: BTreeMap::new(),
             requires: Default::default(),
+            member: None,
         }
     }
 }

@@ -3,6 +3,10 @@
 use super::*;
 use crate::judge::{is_settled, judge};
 
+/// Between two tries to hand the leadership over: longer than one takes. Lower: a leader that nobody can succeed commits
+/// nothing most of the time. Higher: the failover waits longer after a try that failed.
+const HAND_OVER_AGAIN: Millis = Millis(5_000);
+
 impl Engine {
     /// The leadership under which passes are made.
     pub(super) fn acting_as(&self) -> Option<LeaderEpoch> {
@@ -70,7 +74,7 @@ impl Engine {
         let hardware = self.memory.news_of_hardware(&self.state, now).into_iter();
         self.propose_all(hardware.map(|step| Command::Lead { leader, step }).collect(), leader, outputs);
         let desk = self.desk(leader, rejudged, Now { mono: now, wall });
-        let Wishes { commands, effects, waiting: planned } = plan(&desk);
+        let Wishes { commands, effects, refused, heirs, waiting: planned } = plan(&desk);
         let work =
             desk.work.get() + self.memory.unjudged.len() + self.memory.found.len() + self.outlets.levels();
         let holds = |why: &Waiting| matches!(why, Waiting::Hold { .. });
@@ -90,9 +94,23 @@ impl Engine {
         self.next_pass = now + pause_after(work + waiting.len());
         self.waiting = waiting;
         self.propose_all(commands, leader, outputs);
+        self.hand_over(&heirs, now, outputs);
+        for (token, refusal) in refused {
+            self.memory.in_flight.insert(token, Some(Outcome::Refused(refusal)));
+        }
         for (effect, limit) in effects {
             self.memory.in_flight.insert(effect.token, None);
             outputs.push(Output::Execute { means: self.state.means(&effect.action, wall), effect, limit });
+        }
+    }
+
+    /// Tries the heirs in turn.
+    fn hand_over(&mut self, heirs: &[MemberId], now: Mono, outputs: &mut Vec<Output>) {
+        let last = self.memory.handed_over;
+        let next = heirs.iter().find(|heir| last.is_some_and(|(_, tried)| **heir > tried)).or(heirs.first());
+        if let Some(heir) = next.filter(|_| last.is_none_or(|(at, _)| now.since(at) >= HAND_OVER_AGAIN)) {
+            self.memory.handed_over = Some((now, *heir));
+            outputs.push(Output::HandOver(*heir));
         }
     }
 
@@ -151,8 +169,8 @@ impl Engine {
             return (!may_be_off)
                 .then(|| Judgement { waiting: Some(Waiting::NeverHeard), ..Judgement::default() });
         }
-        let judgement =
-            judge(record, &self.state.policy_of_node(node)?.1.policy.detection, &self.memory, now);
+        let rules = &self.state.policy_of_node(node)?.1.policy.detection;
+        let judgement = judge(record, self.state.member_on(node), rules, &self.memory, now);
         let counts = !may_be_off || judgement.verdict == Some(Verdict::Healthy);
         Some(if counts { judgement } else { Judgement::default() })
     }

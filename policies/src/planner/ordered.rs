@@ -6,10 +6,10 @@ use super::{Desk, Wishes};
 use crate::command::{Owner, Step};
 use crate::plan::Intent;
 use crate::policy::Policy;
-use crate::state::{InstanceRecord, NodeRecord};
+use crate::state::{InstanceRecord, NodeRecord, NodeState};
 use crate::steps::errand::Row;
 use crate::waiting::{Subject, Waiting};
-use vocabulary::{Doubt, Effect, Outcome};
+use vocabulary::{Bearing, Doubt, Effect, Millis, Outcome, Refusal};
 
 impl Desk<'_> {
     /// Begins the row's errand, if the table has one for this node.
@@ -54,12 +54,27 @@ impl Desk<'_> {
                 wishes.wait(subject.clone(), Waiting::InFlight { steps });
                 let limit = Row::of(&action).zip(policy).map(|(row, policy)| (row.limit)(policy));
                 if let Some(limit) = limit.filter(|_| !self.memory.in_flight.contains_key(&token)) {
-                    wishes.effects.push((Effect { token, plan: None, action }, limit));
+                    self.send(Effect { token, plan: None, action }, limit, wishes);
                 }
             } else {
                 let outcome = Outcome::Unknown(Doubt::LeadershipEnded);
                 wishes.lead(self.leader, Step::Resolve { token, outcome });
             }
         }
+    }
+
+    /// A command that may not stop a member is refused, not kept: it would strike when nobody expects it any more.
+    fn send(&self, effect: Effect, limit: Millis, wishes: &mut Wishes) {
+        let node = effect.action.node();
+        let serves =
+            self.state.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
+        if serves
+            && effect.action.bearing() == Bearing::Takes
+            && let Err(why) = self.may_stop(node)
+        {
+            wishes.note_heirs(&why);
+            return wishes.refused.push((effect.token, Refusal::MemberNeeded(why.to_string())));
+        }
+        wishes.effects.push((effect, limit));
     }
 }

@@ -298,6 +298,8 @@ pub enum Refusal {
     HeldByOther(String),
     /// The inventory names no such device, level or provider, or its secret does not open.
     NotConfigured(String),
+    /// It would stop a member that the cluster needs at this moment.
+    MemberNeeded(String),
 }
 
 impl Refusal {
@@ -310,7 +312,8 @@ impl Refusal {
             | Refusal::WrongIdentity { .. }
             | Refusal::NotAdmitted(_)
             | Refusal::Unreachable(_)
-            | Refusal::NotConfigured(_) => true,
+            | Refusal::NotConfigured(_)
+            | Refusal::MemberNeeded(_) => true,
             Refusal::DeviceRefused(_) | Refusal::TokenTooOld { .. } | Refusal::HeldByOther(_) => false,
         }
     }
@@ -334,6 +337,7 @@ impl fmt::Display for Refusal {
             }
             Refusal::HeldByOther(who) => write!(f, "held by {who}"),
             Refusal::NotConfigured(what) => write!(f, "not configured: {what}"),
+            Refusal::MemberNeeded(why) => write!(f, "not sent: {why}, then repeat the command"),
         }
     }
 }

@@ -165,6 +165,14 @@ pub struct Instance {
     /// What a spare's hardware must be at least.
     #[serde(default, skip_serializing_if = "Requirements::is_empty")]
     pub requires: Requirements,
+    /// The member that runs inside it, with its directory on one of the volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "one_member")]
+    pub member: Option<MemberId>,
+}
+
+fn one_member<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<MemberId>, D::Error> {
+    let why = "write one member id, as in `member = 2`; two members in one instance would fail together";
+    Option::deserialize(from).map_err(|error| serde::de::Error::custom(format!("{why} ({error})")))
 }
 
 impl Instance {
@@ -177,6 +185,7 @@ impl Instance {
             policy: _,
             tenant: _,
             labels: _,
+            member: _,
             volumes,
             networks,
             boot,

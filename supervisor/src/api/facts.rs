@@ -234,9 +234,12 @@ impl Facts<'_> {
                 add(format!("failover/{}", plan.id), what);
             }
         }
+        let down = self.members_down_with_their_nodes();
         for (name, record) in &self.state.nodes {
-            if let Some(what) = self.node_attention(name, record) {
-                add(format!("node/{name}"), what);
+            let member = down.get(name).map(|member| format!("member {} is down with it", member.0));
+            let what = Vec::from_iter(self.node_attention(name, record).into_iter().chain(member));
+            if !what.is_empty() {
+                add(format!("node/{name}"), what.join("; "));
             }
         }
         for (name, view) in &self.view.nodes {
@@ -245,7 +248,7 @@ impl Facts<'_> {
                 add(format!("node/{name}"), view.probe_warnings().join("; "));
             }
         }
-        for (member, view) in &self.view.members {
+        for (member, view) in self.view.members.iter().filter(|(id, _)| down.values().all(|it| it != *id)) {
             if view.report_age > policies::REPORT_AGE_MAX {
                 let age = Millis::secs(view.report_age.0 / 1000);
                 add(format!("member/{member}"), format!("has not reported for {age}"));
@@ -259,6 +262,17 @@ impl Facts<'_> {
             }
         }
         found
+    }
+
+    /// A member inside an instance needs no care of its own while its node has failed or its instance is moving.
+    fn members_down_with_their_nodes(&self) -> BTreeMap<&NodeId, policies::MemberId> {
+        let is_down = |(member, node): &(policies::MemberId, &NodeId)| {
+            let has_failed =
+                self.state.nodes.get(node).is_some_and(|it| matches!(it.verdict, Verdict::Failed(_)));
+            (has_failed || self.state.plan_of_node(node).is_some())
+                && self.view.members.get(member).is_some_and(|it| it.report_age > policies::REPORT_AGE_MAX)
+        };
+        self.state.member_nodes().into_iter().filter(is_down).map(|(member, node)| (node, member)).collect()
     }
 
     pub(super) fn node_attention(&self, name: &NodeId, record: &NodeRecord) -> Option<String> {
@@ -332,6 +346,20 @@ mod tests {
         let text = explain(facts, "n1").unwrap().waiting.remove(0);
         assert!(facts.attention().iter().any(|it| it.what.ends_with(&text)), "{text}");
         text.strip_prefix(&why.to_string()).unwrap().to_owned()
+    }
+
+    #[test]
+    fn a_member_that_is_down_with_its_node_is_told_once() {
+        let mut story = mid_failover();
+        let told = |story: &Story| {
+            let facts = Facts { state: &story.state, view: &story.view, now: Wall(BEGIN) };
+            let lines = facts.attention().into_iter();
+            Vec::from_iter(lines.filter(|it| it.about == "member/m3" || it.what.contains("member 3 is down")))
+        };
+        assert!(matches!(&told(&story)[..], [line] if line.about == "member/m3"));
+        let record = story.state.instances.values_mut().find(|it| it.node == name("n1")).unwrap();
+        Arc::make_mut(&mut record.instance).member = Some(policies::MemberId(3));
+        assert!(matches!(&told(&story)[..], [line] if line.about == "node/n1"));
     }
 
     #[test]

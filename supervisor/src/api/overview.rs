@@ -82,6 +82,7 @@ impl Facts<'_> {
     fn cover_step(&self, why: &Waiting, node: &NodeId) -> String {
         match why {
             Waiting::NoFittingSpare { .. } => "free or add a spare; see hactl spare list".to_owned(),
+            Waiting::QuorumNeeds { .. } => "hactl member list".to_owned(),
             Waiting::WouldHold { .. } => {
                 "for each failed node: hactl node maintenance on NODE --reason TEXT".to_owned()
             }

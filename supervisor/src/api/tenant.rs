@@ -255,6 +255,7 @@ fn part_of_view(view: &View, own: &ClusterState) -> View {
     };
     View {
         differences: 0,
+        needed: Default::default(),
         member: view.member,
         at: view.at,
         leads: view.leads,
@@ -313,6 +314,8 @@ pub(super) fn without_others(reason: Waiting) -> Waiting {
         | Waiting::HoldSettles { .. }
         | Waiting::FencesInFlight { .. }
         | Waiting::FencesPer10Min { .. }
+        | Waiting::QuorumNeeds { .. }
+        | Waiting::HandsOver { .. }
         | Waiting::Shadow { .. }
         | Waiting::Approval { .. }
         | Waiting::NotReady { .. }

@@ -17,6 +17,15 @@ impl<O: Outside> Loop<O> {
                     Some(Finding::Input(Input::Ended { token: effect.token, outcome }))
                 });
             }
+            Output::HandOver(to) => {
+                let store = self.store.clone();
+                self.work(async move {
+                    if let Err(error) = store.transfer(to).await {
+                        tracing::warn!(%to, %error, "cannot hand the leadership over yet");
+                    }
+                    None
+                });
+            }
             Output::Ask(ask) => {
                 self.asks.push(ask.node.clone(), ask.urgent, (ask, clock::mono()));
                 self.begin_probes();

@@ -79,6 +79,7 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> Inventory {
             boot: Some(Boot { provider: name("boot"), image: IMAGE.to_owned() }),
             needs: BTreeMap::new(),
             requires: Default::default(),
+            member: None,
         });
     }
     documents.policies.push(PolicyDocument { name: name("sim"), policy: script.policy.clone() });

@@ -240,6 +240,7 @@ fn instance(name_: &str, node: &str) -> Instance {
         boot: None,
         needs: Default::default(),
         requires: Default::default(),
+        member: None,
     }
 }
 

@@ -112,6 +112,8 @@ struct World {
     leader: Option<MemberId>,
     members: BTreeMap<MemberId, Member>,
     machines: BTreeMap<NodeId, Machine>,
+    /// Members inside instances whose node does not run.
+    down_inside: BTreeSet<MemberId>,
     endings: Vec<(String, Ending)>,
     /// What providers say of the objects whose names begin so; of all others that they are fine.
     findings: Vec<(String, Finding)>,
@@ -138,6 +140,7 @@ impl World {
             leader: None,
             members: BTreeMap::new(),
             machines: BTreeMap::new(),
+            down_inside: BTreeSet::new(),
             endings: vec![],
             findings: vec![],
             checks: vec![],
@@ -189,6 +192,7 @@ impl World {
                     self.move_on(time);
                     if let Some((_, event)) = self.queue.pop_first() {
                         self.happen(event)?;
+                        self.follow_nodes()?;
                     }
                 }
                 Some(_) | None => {
@@ -201,6 +205,23 @@ impl World {
         for (id, member) in self.members.iter().filter(|(_, member)| member.up && !member.lags) {
             if *member.engine.state() != self.truth {
                 return Err(format!("{id} has another state than the log gives"));
+            }
+        }
+        Ok(())
+    }
+
+    /// A member inside an instance runs while the kernel of the instance's node does.
+    fn follow_nodes(&mut self) -> Result<(), String> {
+        let runs = |node: &NodeId| {
+            self.machines.get(node).is_some_and(|it| it.kernel_answers() && it.epoch != Epoch::STANDBY)
+        };
+        let members =
+            Vec::from_iter(self.truth.member_nodes().into_iter().map(|(id, node)| (id, runs(node))));
+        for (id, runs) in members {
+            if if runs { self.down_inside.remove(&id) } else { self.down_inside.insert(id) } {
+                let what = if runs { "restarts" } else { "dies" };
+                self.say("is", &format!("{id} {what} with its instance"));
+                script::member(self, id, &[what])?;
             }
         }
         Ok(())
@@ -294,6 +315,10 @@ impl World {
                 self.commit_in_turn(Event::Commit { from: id, ticket, command, by });
             }
             Output::Execute { effect, limit, .. } => self.execute(id, effect, limit),
+            Output::HandOver(to) => {
+                self.say("do", &format!("{id} hands over to {to}"));
+                self.after(MESSAGE, Event::Elected(to));
+            }
             Output::Ask(policies::Ask { node, count, interval, .. }) => {
                 self.after(u64::from(count) * interval.0, Event::Asked { to: id, node });
             }
@@ -397,6 +422,13 @@ impl World {
         }
         let index = LogIndex(self.truth.applied.0 + 1);
         let proposal = Proposal { at: Wall(self.now), by, command };
+        // The planner ends such a command itself: no executor gets it.
+        if let Command::Lead { step: Step::Resolve { token, outcome: Outcome::Refused(refusal) }, .. } =
+            &proposal.command
+            && matches!(refusal, Refusal::MemberNeeded(_))
+        {
+            self.say("end", &format!("{token}: refused [{}]", variant(refusal)));
+        }
         match self.truth.apply(index, &proposal) {
             Ok(applied) => applied.events.iter().for_each(|event| self.say("log", &event.text)),
             Err(rejected) => self.say("no", &format!("[{}] {rejected}", variant(&rejected))),

@@ -297,11 +297,12 @@ fn instance(name: InstanceId, node: NodeId, options: &mut BTreeMap<&str, &str>) 
         Some(_) => boot.then(linux),
         None => boot.then(|| Ok(Boot { provider: parse(provider)?, image: format!("img-{name}") })),
     };
+    let member = options.remove("member").map(parse).transpose()?;
     let needs = options.iter().filter(|(key, _)| !is_label(key));
     let needs = needs.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     let requires = Requirements::default();
     let boot = boot.transpose()?;
-    Ok(Instance { name, node, policy, tenant, labels, volumes, networks, boot, needs, requires })
+    Ok(Instance { name, node, policy, tenant, labels, volumes, networks, boot, needs, requires, member })
 }
 
 /// The named policy, or a copy of `quick` under a new name, with `key=value` changes. Contradictions are left in it
@@ -568,7 +569,7 @@ fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Command, Stri
     })
 }
 
-fn member(world: &mut World, id: MemberId, what: &[&str]) -> Result<(), String> {
+pub(super) fn member(world: &mut World, id: MemberId, what: &[&str]) -> Result<(), String> {
     let (now, truth) = (world.now, world.truth.clone());
     let all = world.machines.keys().cloned().collect();
     let Some(member) = world.members.get_mut(&id) else { return Err(String::new()) };
@@ -595,6 +596,10 @@ fn member(world: &mut World, id: MemberId, what: &[&str]) -> Result<(), String> 
                 world.feed(id, Input::Leader { leader: world.leader });
             }
         }
+        ["is", "an", "old", "copy"] => {
+            world.up().into_iter().for_each(|to| world.feed(to, Input::Unfit(vec![id])));
+        }
+        ["votes", "again"] => world.up().into_iter().for_each(|to| world.feed(to, Input::Unfit(vec![]))),
         ["lags"] => member.lags = true,
         ["catches", "up"] => {
             member.lags = false;

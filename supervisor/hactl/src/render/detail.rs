@@ -229,6 +229,7 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     );
     sheet.lines("Networks", described.networks.iter().map(ToString::to_string));
     sheet.lines("Boot", described.boot.iter().map(|boot| format!("{} from {}", boot.image, boot.provider)));
+    sheet.lines("Member", described.member.iter().map(|member| member.0.to_string()));
     sheet.lines("Checked", detail.checks.iter().map(|checked| super::checked(checked, screen)));
     sheet.lines("Needs", pairs(&described.needs));
     sheet.lines("Requires", described.requires.lines());

@@ -1,0 +1,65 @@
+//! Members that run inside instances: where that is allowed, and which member goes down with which node.
+//!
+//! `quorum.rs` decides when such a node may be stopped.
+
+use crate::apply::instance_key;
+use crate::command::Rejected;
+use crate::state::ClusterState;
+use std::collections::BTreeMap;
+use vocabulary::words::*;
+
+impl ClusterState {
+    /// The member inside the instance that the node carries.
+    pub fn member_on(&self, node: &NodeId) -> Option<MemberId> {
+        self.instance_on(node)?.instance.member
+    }
+
+    /// The node of each member that runs inside an instance. Looks at every instance.
+    pub fn member_nodes(&self) -> BTreeMap<MemberId, &NodeId> {
+        self.instances.values().filter_map(|record| Some((record.instance.member?, &record.node))).collect()
+    }
+
+    /// Looks at all instances, because a provider may have become a boot service.
+    pub(crate) fn check_members(&self) -> Result<(), Rejected> {
+        let mut homes = BTreeMap::new();
+        for (name, record) in &self.instances {
+            let Some(member) = record.instance.member else { continue };
+            let bad = |why| Err(Rejected::BadValue { what: instance_key(name), why });
+            if let Some(other) = homes.insert(member, name) {
+                return bad(format!(
+                    "member {} already runs inside {other}; remove `member` from one of the two",
+                    member.0
+                ));
+            }
+            if record.instance.volumes.is_empty() {
+                return bad(format!(
+                    "it has no volume, so the data of member {} would stay behind in a failover; \
+                     add the volume that holds the member's directory",
+                    member.0
+                ));
+            }
+            let source = record.instance.boot.as_ref().and_then(|boot| self.providers.get(&boot.provider));
+            if let Some(source) = source.filter(|source| source.kind.boot_service().is_some()) {
+                return bad(format!(
+                    "it boots from {}, which the members serve, so after a power cut it and member {} would wait for \
+                     each other; let it boot from its volume, or run the member elsewhere",
+                    source.name, member.0
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::describe::tests::described;
+
+    #[test]
+    fn two_members_in_one_instance_are_refused_with_the_reason() {
+        let text =
+            "node = [{ name = \"n1\" }]\ninstance = [{ name = \"a\", node = \"n1\", member = [1, 2] }]";
+        let told = described(text).unwrap_err();
+        assert!(told.contains("two members in one instance would fail together"), "{told}");
+    }
+}
