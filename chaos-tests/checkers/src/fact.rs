@@ -229,10 +229,39 @@ pub enum Fact {
     Viewed {
         view: Arc<View>,
     },
+    /// A snapshot was taken of a member's disk.
+    Copied {
+        member: MemberId,
+    },
+    /// The snapshot of `member` is from now on the disk of the process `host`: the member itself, or a clone.
+    PutBack {
+        member: MemberId,
+        host: MemberId,
+        /// As a new file, which has another creation time.
+        as_file: bool,
+    },
+    /// Two processes have run and reached each other without a break since then, in µs.
+    InTouch {
+        hosts: [MemberId; 2],
+        since: u64,
+    },
+    /// Some member has begun to tell operators this about `member`.
+    Warned {
+        member: MemberId,
+        of: Warning,
+    },
     /// Somebody made trouble, or ended it.
     Trouble {
         what: String,
     },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Warning {
+    OldCopy,
+    Clone,
+    /// Confirmed changes were lost.
+    Loss,
 }
 
 #[derive(Clone, Debug)]
@@ -286,6 +315,10 @@ impl fmt::Display for Fact {
                     view.nodes.iter().filter_map(|(name, node)| Some((name, node.waiting.first()?)));
                 reasons.try_for_each(|(name, why)| write!(f, "; {name}: {why}"))
             }
+            Fact::Copied { member } => write!(f, "world  the disk of {member} is copied"),
+            Fact::PutBack { member, host, .. } => write!(f, "world  {host} has the copy of {member}"),
+            Fact::InTouch { hosts: [one, other], .. } => write!(f, "world  {one} and {other} are in touch"),
+            Fact::Warned { member, of } => write!(f, "status warns of {member}: {of:?}"),
             Fact::Trouble { what } => write!(f, ">  {what}"),
         }
     }

@@ -11,9 +11,11 @@ mod attach;
 mod brakes;
 mod bystander;
 mod deposed;
+mod disks;
 mod drained;
 mod explained;
 mod fact;
+mod forgotten;
 mod healthy;
 mod identity;
 mod insists;
@@ -23,11 +25,14 @@ mod linear;
 mod log;
 mod plans;
 mod quarantine;
+mod quorum;
 mod record;
 mod truth;
 mod writer;
 
-pub use fact::{Answer, Deed, Fact, Request};
+pub use fact::{Answer, Deed, Fact, Request, Warning};
+pub use forgotten::Forgotten;
+pub use quorum::Quorum;
 pub use truth::Truth;
 
 use policies::{ClusterState, LogIndex, MemberId, NodeId, Proposal};
@@ -86,6 +91,32 @@ pub const INTERESTING: [&str; 15] = [
     "a volume's state is kept before it is given on",
     "isolation saves us: a proven node still has power",
     "the cluster level rises in mid-failover",
+];
+
+/// The same where disks are rolled back and cloned.
+pub const INTERESTING_WITH_COPIES: [&str; 12] = [
+    "a clone is refused",
+    "a failover is done",
+    "a failover is forgotten",
+    "a loss is reported",
+    "a member is rolled back in mid-failover",
+    "a rollback loses nothing",
+    "all members are rolled back",
+    "all members come back from files",
+    "an old copy is found",
+    "leadership changes in mid-failover",
+    "one member is rolled back",
+    "several members are rolled back",
+];
+
+/// The same where members run inside instances.
+pub const INTERESTING_INSIDE: [&str; 6] = [
+    "a fence waits for the quorum",
+    "a leader dies with its node",
+    "a leader hands over before its node is stopped",
+    "a member returns on a spare",
+    "a running member is stopped",
+    "everything is off, then on",
 ];
 
 pub trait Checker: fmt::Debug + Send {
@@ -147,6 +178,8 @@ impl fmt::Display for Violation {
 pub struct Court {
     pub scene: Scene,
     checkers: Vec<Box<dyn Checker>>,
+    /// Where disks may be rolled back. It says when the others' premise, one history, is gone.
+    pub forgotten: Option<Forgotten>,
     /// What was found; the first is the cause, the others may be its consequences.
     pub violations: Vec<Violation>,
 }
@@ -171,9 +204,20 @@ impl Court {
             }
             _ => {}
         }
+        self.ask(now, |checker, scene| checker.see(scene, fact));
+    }
+
+    fn ask(&mut self, at: u64, ask: impl Fn(&mut dyn Checker, &Scene) -> Result<(), String>) {
+        if let Some(forgotten) = &mut self.forgotten
+            && let Err(what) = ask(forgotten, &self.scene)
+        {
+            self.violations.push(Violation { at, checker: forgotten.name(), what });
+        }
         for checker in &mut self.checkers {
-            if let Err(what) = checker.see(&self.scene, fact) {
-                self.violations.push(Violation { at: now, checker: checker.name(), what });
+            if let Err(what) = ask(checker.as_mut(), &self.scene)
+                && !self.forgotten.as_mut().is_some_and(|it| it.excuses(checker.name()))
+            {
+                self.violations.push(Violation { at, checker: checker.name(), what });
             }
         }
     }
@@ -190,11 +234,7 @@ impl Court {
 
     pub fn end(&mut self, now: u64) {
         self.scene.now = now;
-        for checker in &mut self.checkers {
-            if let Err(what) = checker.end(&self.scene) {
-                self.violations.push(Violation { at: now, checker: checker.name(), what });
-            }
-        }
+        self.ask(now, |checker, scene| checker.end(scene));
     }
 
     /// Something that no checker looks for, such as a panic.

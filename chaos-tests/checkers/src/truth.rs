@@ -51,6 +51,10 @@ impl Truth {
             | Fact::Viewed { .. }
             | Fact::Asked { .. }
             | Fact::Answered { .. }
+            | Fact::Copied { .. }
+            | Fact::PutBack { .. }
+            | Fact::InTouch { .. }
+            | Fact::Warned { .. }
             | Fact::Trouble { .. } => {}
         }
     }

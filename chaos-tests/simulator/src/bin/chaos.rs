@@ -6,7 +6,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command line talks to people")]
 
 use anyhow::{Context, Result, bail, ensure};
-use checkers::INTERESTING;
+use checkers::{INTERESTING, INTERESTING_INSIDE, INTERESTING_WITH_COPIES};
 use clap::{Args, Parser, Subcommand};
 use policies::Millis;
 use simulator::planted;
@@ -44,7 +44,7 @@ enum Verb {
         /// First and last seed.
         #[arg(long, default_value = "1..1000", value_parser = range)]
         seeds: (u64, u64),
-        /// How to judge: nothing bad happens (safety), or everything comes back (liveness).
+        /// What goes wrong, and how it is judged.
         #[arg(long, value_enum, default_value = "safety")]
         mode: Mode,
         /// Go on with further seeds for so many minutes.
@@ -268,8 +268,14 @@ fn summary(tally: &Tally, mode: Mode, began: Instant) -> Result<ExitCode> {
     for (what, times) in &tally.sometimes {
         println!("{times:>9}  {what}");
     }
-    let mut missed = INTERESTING.iter().filter(|what| !tally.sometimes.contains_key(**what)).peekable();
-    if mode == Mode::Safety && usize::try_from(tally.played)? >= ENOUGH && missed.peek().is_some() {
+    let wanted: &[&str] = match mode {
+        Mode::Safety => &INTERESTING,
+        Mode::Liveness => &[],
+        Mode::Copies => &INTERESTING_WITH_COPIES,
+        Mode::Inside => &INTERESTING_INSIDE,
+    };
+    let mut missed = wanted.iter().filter(|what| !tally.sometimes.contains_key(**what)).peekable();
+    if usize::try_from(tally.played)? >= ENOUGH && missed.peek().is_some() {
         for what in missed {
             println!("        0  {what}");
         }

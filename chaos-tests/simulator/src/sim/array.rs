@@ -6,7 +6,9 @@
 use super::scene::IMAGE;
 use super::world::Inner;
 use checkers::{Deed, Fact};
-use policies::{Check, Epoch, Finding, InstanceId, LogIndex, NodeId, SnapshotName, VolumeId};
+use policies::{
+    Check, Epoch, Finding, Instance, InstanceId, LogIndex, NodeId, SnapshotName, Volume, VolumeId,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How a provider behaves.
@@ -57,6 +59,18 @@ impl Array {
     pub fn boots(&self, node: &NodeId) -> Epoch {
         let role = self.roles.values().find(|(whom, _)| whom == node);
         role.map_or(Epoch(0), |(_, epoch)| *epoch)
+    }
+
+    /// The node that would run the instance if it were on: it boots it and has its volume.
+    pub fn home_of(&self, instance: &Instance) -> Option<&NodeId> {
+        let (node, _) = self.roles.get(&instance.name)?;
+        let has = |it: &Volume| self.rights.get(&it.volume).is_some_and(|nodes| nodes.contains(node));
+        instance.volumes.iter().all(has).then_some(node)
+    }
+
+    /// True if the node's port leads into a network.
+    pub fn is_connected(&self, node: &NodeId) -> bool {
+        self.ports.get(node).is_some_and(Option::is_some)
     }
 
     /// True if a write of this node to any volume would arrive.

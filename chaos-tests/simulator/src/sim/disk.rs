@@ -18,7 +18,7 @@ const SECTOR: usize = 512;
 const HEAD: u64 = 320;
 
 /// The bytes, as they are on the platter and as the operating system believes them to be.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Platter {
     /// What a process reads.
     cached: Vec<u8>,
@@ -33,6 +33,8 @@ pub struct Platter {
     /// Milliseconds that a transaction takes.
     pub pace: u64,
     pub syncs: u64,
+    /// When its file was created, where the file system tells.
+    pub born: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -170,6 +172,10 @@ impl Medium for Disk {
         })?;
         self.world.with(|world| world.maybe_die_after_sync(self.member));
         Ok(())
+    }
+
+    fn born(&self) -> Option<u64> {
+        self.world.with(|world| world.process(self.member).platter.born)
     }
 
     fn pace(&self) -> Duration {

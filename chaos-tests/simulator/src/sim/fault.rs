@@ -45,6 +45,14 @@ pub enum Fault {
     LyingDisk { member: MemberId, length: u64 },
     /// A member's machine loses power, and bytes on its disk change before it starts again.
     Rot { member: MemberId, bytes: u64, down: u64 },
+    /// A snapshot is taken of a member's disk, while it runs.
+    Snapshot { member: MemberId },
+    /// A member is switched off and starts again from its snapshot; `as_file`: from a copy of the file.
+    RollBack { member: MemberId, as_file: bool, down: u64 },
+    /// A second machine starts from a member's snapshot, at an address of its own or at the member's.
+    Clone { member: MemberId, as_file: bool, takes_address: bool },
+    /// Every node loses power; then those start that were on, or all.
+    Blackout { length: u64, starts_all: bool },
     /// A node's kernel stops; later it goes on as if nothing had been, if it still has power.
     Hang { node: NodeId, length: u64 },
     /// A node's agent stops, its kernel answers.

@@ -183,7 +183,7 @@ impl Inner {
     fn hear(&mut self, node: &NodeId, member: MemberId, datagram: [u8; 64]) {
         let now = self.now;
         let process = self.process(member);
-        if !process.is_up() {
+        if !process.is_up() || process.unaddressed {
             return;
         }
         process.inbox.push(datagram);

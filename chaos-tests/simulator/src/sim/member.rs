@@ -96,7 +96,8 @@ impl Life {
             world.with(|inner| {
                 if inner.process(member).is(life) {
                     inner.fact(Fact::Trouble { what: format!("{member} stops: {why}") });
-                    inner.process(member).excused |= why.contains(raft_store::DEPOSED_MEANWHILE);
+                    inner.process(member).excused |=
+                        why.contains(raft_store::DEPOSED_MEANWHILE) || super::copies::steps_down(&why);
                     inner.doom(member, Some(Death::Stopped));
                 }
             });
@@ -148,8 +149,9 @@ impl Body {
         let (world, member, life) = (self.world.clone(), self.member, self.life);
         let medium = Arc::new(Disk { world: world.clone(), member, life });
         let wire = SimWire { world: world.clone(), member, life };
+        let me = world.with(|inner| inner.member_of(member));
         let settings = Settings {
-            me: member,
+            me,
             cluster: "sim".to_owned(),
             timing: self.setup.timing,
             snapshots: self.setup.snapshots,
@@ -168,6 +170,10 @@ impl Body {
             return policies::causes(&error);
         }
         tokio::spawn(self.answer(store.clone(), calls));
+        if self.setup.tends_concerns {
+            tokio::spawn(supervisor::concerns::tend(store.clone()));
+            tokio::spawn(super::copies::tell_warnings(world.clone(), store.clone()));
+        }
         let outside = Arc::new(SimOutside {
             world: world.clone(),
             member,
@@ -196,7 +202,7 @@ impl Body {
             metrics,
             view,
             view_every: VIEW_EVERY,
-            me: member,
+            me,
             domain: format!("room-{member}"),
             tape: Tape::none(),
         };
@@ -271,7 +277,10 @@ async fn show(world: World, mut viewed: watch::Receiver<Arc<View>>) {
             world.with(|inner| inner.court.accuse(inner.now, "audit", what));
         }
         if view.leads.is_some() {
-            world.with(|inner| inner.fact(Fact::Viewed { view }));
+            world.with(|inner| {
+                super::inside::note_reasons(inner, &view);
+                inner.fact(Fact::Viewed { view });
+            });
         }
     }
 }

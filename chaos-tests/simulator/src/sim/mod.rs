@@ -8,10 +8,11 @@
 //!
 //! ```text
 //! script     what a seed decides: knobs, and a list of faults with their times
+//!   small    the same for the short seeds of the modes `copies` and `inside`
 //! simulation plays it: forms the cluster, steps the world, steps each member
 //!   world    one clock, one queue; net, disk, machine, array, outside: what members touch
 //!   member   one life: the product on a tokio runtime of its own, whose clock is paused
-//!   trouble  what each fault means
+//!   trouble  what each fault means; copies, inside: what only those modes have
 //! ../checkers judge every fact
 //! ```
 #![allow(
@@ -23,9 +24,11 @@
 pub mod ambush;
 pub mod array;
 pub mod campaign;
+mod copies;
 pub mod dice;
 pub mod disk;
 pub mod fault;
+mod inside;
 pub mod libc;
 pub mod machine;
 pub mod member;
@@ -34,6 +37,7 @@ pub mod outside;
 pub mod scene;
 pub mod script;
 pub mod simulation;
+mod small;
 pub mod story;
 pub mod trace;
 pub mod trouble;

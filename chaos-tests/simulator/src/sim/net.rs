@@ -64,7 +64,7 @@ pub struct Net {
 }
 
 impl Inner {
-    fn is_cut(&self, from: MemberId, to: MemberId) -> bool {
+    pub(super) fn is_cut(&self, from: MemberId, to: MemberId) -> bool {
         let outcast = |member| self.processes.get(&member).is_some_and(|process| process.outcast);
         let cut = self.net.cut.get(&(from, to)).is_some_and(|until| self.now < *until);
         cut || outcast(from) || outcast(to)
@@ -251,7 +251,7 @@ impl Wire for SimWire {
         let (wire, to) = (self.clone(), MemberId(member));
         Box::pin(async move {
             let (answer, answered) = oneshot::channel();
-            wire.world.with(|inner| inner.dial((wire.member, wire.life), to, answer));
+            wire.world.with(|inner| inner.dial((wire.member, wire.life), inner.at_address(to), answer));
             let end = answered.await.map_err(|_lost| io::Error::from(io::ErrorKind::TimedOut))??;
             Ok(wire.stream(end))
         })
@@ -272,7 +272,8 @@ impl Door for SimWire {
             })
             .await;
             let stream = wire.stream(end);
-            let proven: Proven = Box::new(move |member| member == from.0);
+            let certified = wire.world.with(|inner| inner.member_of(from));
+            let proven: Proven = Box::new(move |member| member == certified.0);
             Ok(Knock { from: from.to_string(), enters: Box::pin(async move { Ok((stream, proven)) }) })
         })
     }

@@ -104,7 +104,7 @@ impl SimOutside {
         if self.is_over(inner) {
             return false;
         }
-        inner.fact(Fact::Sent { member: self.member, deed: deed.clone(), token });
+        inner.fact(Fact::Sent { member: inner.member_of(self.member), deed: deed.clone(), token });
         inner.maybe_die_after_send(self.member);
         true
     }

@@ -5,7 +5,7 @@
 //! What it never does: change afterwards.
 
 use super::dice::Dice;
-use super::script::Script;
+use super::script::{Mode, Script};
 use ha_agent::key::Key;
 use policies::*;
 use raft_store::{Snapshots, Timing};
@@ -24,6 +24,8 @@ pub struct Setup {
     pub policy: Policy,
     /// Seals the inventory's secrets.
     pub seal: Seal,
+    /// Whether members act on what they find out about each other's disks.
+    pub tends_concerns: bool,
 }
 
 /// The inventory: what is described to the cluster, and each node's key.
@@ -42,7 +44,8 @@ where
     text.parse().expect("a good name")
 }
 
-/// Nodes that carry an instance each, and spares, in racks of four. The members' own boot service serves them.
+/// Nodes that carry an instance each, and spares, in racks of four. The members' own boot service serves them, unless the
+/// members run inside them.
 pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> Inventory {
     let (instances, spares) = (script.instances, script.spares);
     let mut documents = Documents::default();
@@ -63,6 +66,7 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> Inventory {
         documents.nodes.push(describe(seal, &node, &key, number, script.hot > 0));
         keys.insert(node, key);
     }
+    let is_inside = script.mode == Mode::Inside;
     for (number, node) in (0..instances).zip(&documents.nodes) {
         documents.instances.push(Instance {
             name: name(&format!("i{number:02}")),
@@ -76,10 +80,13 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> Inventory {
                 tagged: std::collections::BTreeSet::new(),
                 mac: None,
             })],
-            boot: Some(Boot { provider: name("boot"), image: IMAGE.to_owned() }),
+            boot: Some(Boot {
+                provider: name(if is_inside { "array" } else { "boot" }),
+                image: IMAGE.to_owned(),
+            }),
             needs: BTreeMap::new(),
             requires: Default::default(),
-            member: None,
+            member: is_inside.then_some(MemberId(number + 1)),
         });
     }
     documents.policies.push(PolicyDocument { name: name("sim"), policy: script.policy.clone() });

@@ -9,6 +9,7 @@ use super::array::Manner;
 use super::dice::Dice;
 use super::fault::{Fault, Order};
 use super::machine::Mood;
+use super::small;
 use super::world::Death;
 use policies::{After, MemberId, Millis, NodeId, Policy};
 
@@ -19,6 +20,17 @@ pub enum Mode {
     Safety,
     /// After a while a core that can work is healed, the rest stays broken, and everything must come back.
     Liveness,
+    /// Members' disks are rolled back and cloned; nothing may be lost in silence.
+    Copies,
+    /// Members run inside the instances that they protect, and everything must come back.
+    Inside,
+}
+
+impl Mode {
+    /// A small rack for a short time, which counts from the moment at which the cluster is formed.
+    pub fn is_small(self) -> bool {
+        matches!(self, Mode::Copies | Mode::Inside)
+    }
 }
 
 impl std::fmt::Display for Mode {
@@ -26,6 +38,8 @@ impl std::fmt::Display for Mode {
         f.write_str(match self {
             Mode::Safety => "safety",
             Mode::Liveness => "liveness",
+            Mode::Copies => "copies",
+            Mode::Inside => "inside",
         })
     }
 }
@@ -63,6 +77,8 @@ pub struct Script {
     pub nodes: Vec<(u64, u64, bool)>,
     /// What goes wrong, with its time in ms.
     pub faults: Vec<(u64, Fault)>,
+    /// Until when, in ms.
+    pub end: u64,
 }
 
 /// The names of the nodes, in the order of the inventory.
@@ -149,7 +165,7 @@ pub(super) fn node(dice: &mut Dice, script: &Script) -> NodeId {
     dice.one_of(&names).clone()
 }
 
-fn death(dice: &mut Dice) -> Death {
+pub(super) fn death(dice: &mut Dice) -> Death {
     *dice.one_of(&[Death::Killed, Death::Power])
 }
 
@@ -161,12 +177,12 @@ fn length(dice: &mut Dice) -> u64 {
     dice.between(100, 12_000)
 }
 
-fn mood(dice: &mut Dice) -> Mood {
+pub(super) fn mood(dice: &mut Dice) -> Mood {
     let slow = Mood::Slow(dice.between(100, 1_500));
     *dice.one_of(&[Mood::Lies, Mood::Dead, Mood::Late, Mood::Full, Mood::Refuses, slow])
 }
 
-fn manner(dice: &mut Dice) -> Manner {
+pub(super) fn manner(dice: &mut Dice) -> Manner {
     let slow = Manner::Slow(dice.between(100, 1_500));
     *dice.one_of(&[Manner::Away, Manner::Late, Manner::Refuses, slow])
 }
@@ -198,7 +214,7 @@ fn order(dice: &mut Dice, script: &Script) -> Order {
 }
 
 /// A policy whose times fit into a minute.
-fn policy(dice: &mut Dice, mode: Mode) -> Policy {
+pub(super) fn policy(dice: &mut Dice, mode: Mode) -> Policy {
     let mut presets = Policy::presets();
     let (_, mut policy) = presets.remove(1);
     policy.detection.gray_after = Millis(dice.between(2_000, 8_000));
@@ -235,6 +251,8 @@ impl Script {
         let (instances, spares) = match mode {
             Mode::Safety => (8, 4),
             Mode::Liveness => (6, 6),
+            Mode::Copies => return small::with_copies(seed),
+            Mode::Inside => return small::inside(seed),
         };
         let mut script = Script {
             seed,
@@ -251,6 +269,7 @@ impl Script {
             rates: (0..members + 2).map(|_| dice.between(995_000, 1_005_000)).collect(),
             nodes: vec![],
             faults: vec![],
+            end: END,
         };
         for _ in 0..instances + spares {
             let off_time = *dice.one_of(&[0, 10, 50, 300]);

@@ -5,30 +5,37 @@
 
 use super::dice::Dice;
 use super::fault::{Fault, Order};
+use super::inside::Inside;
 use super::libc;
 use super::machine::{Life as NodeLife, Machine, Mood};
 use super::member::{Call, Life};
 use super::scene::{Inventory, Setup, inventory};
-use super::script::{BEGIN, END, Mode, Script, node_names};
+use super::script::{BEGIN, Mode, Script, node_names};
 use super::trace::Trace;
 use super::upgrade::Upgrade;
 use super::world::{Death, Inner, World};
-use checkers::{Court, Fact, Violation, all};
+use checkers::{Court, Fact, Forgotten, Quorum, Violation, all};
 use policies::{
     ClusterState, Command, Epoch, InstanceId, InstanceRecord, MemberId, Network, NodeId, NodeState,
 };
-use raft_store::{Snapshots, Timing};
+use raft_store::{Snapshots, Store, Timing};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use supervisor::seal::Seal;
 
 /// The step of the world, in µs: no packet and no device is faster. Smaller steps find the same bugs and cost more.
 const QUANTUM: u64 = 5_000;
+/// The same in the small modes, whose seeds must be cheap.
+const QUANTUM_SMALL: u64 = 10_000;
 /// Between two lives of a member that stopped by itself, in µs: systemd's `RestartSec=1`.
 const RESTART: u64 = 1_000_000;
 /// In liveness mode everything must be back so long after the healing, in ms: 30 s in which the product settles after a
 /// hold, 30 s of doubt after mass silence, and three takeovers in a row that do not start.
 const RECOVERY: u64 = 150_000;
+/// After rollbacks the members must be one cluster again, or have said what they have lost, so long after the healing, in ms.
+const SETTLING: u64 = 40_000;
+/// A cluster that has forgotten a failover is watched this long, in ms: until it has done it again.
+const FAILS_OVER_AGAIN: u64 = 6_000;
 
 #[derive(Debug)]
 pub struct Report {
@@ -53,6 +60,9 @@ struct Simulation {
     inventory: Inventory,
     lives: BTreeMap<MemberId, Life>,
     upgrade: Upgrade,
+    inside: Inside,
+    /// The step of the world, in µs.
+    quantum: u64,
     now: u64,
 }
 
@@ -61,11 +71,16 @@ pub fn play(script: Script, only: Option<&[usize]>, until: Option<u64>, lines: b
     libc::seed(Dice::of(script.seed, "libc").draw());
     let mut simulation = Simulation::new(script, lines);
     if simulation.form() {
-        simulation.trouble(only);
-        let end = until.unwrap_or(END).min(END) * 1000;
-        simulation.run_until(end);
-        if simulation.script.mode == Mode::Liveness && until.is_none() {
-            simulation.recover();
+        let mode = simulation.script.mode;
+        let origin = if mode.is_small() { simulation.now } else { 0 };
+        simulation.trouble(origin, only);
+        let end = origin + simulation.script.end * 1000;
+        simulation.run_until(until.map_or(end, |until| end.min(until * 1000)));
+        match mode {
+            _ if until.is_some() => {}
+            Mode::Safety => {}
+            Mode::Liveness | Mode::Inside => simulation.recover(),
+            Mode::Copies => simulation.settle(),
         }
     }
     simulation.finish()
@@ -83,11 +98,20 @@ impl Simulation {
             snapshots: Snapshots { after_entries: script.snapshot_after, keep_entries: 10 },
             policy: script.policy.clone(),
             seal,
+            tends_concerns: script.mode.is_small(),
         };
-        let world = World::new(dice, Trace::new(lines), Court::new(all()));
+        let mut checkers = all();
+        if script.mode == Mode::Inside {
+            checkers.push(Box::<Quorum>::default());
+        }
+        let mut court = Court::new(checkers);
+        court.forgotten = script.mode.is_small().then(Forgotten::default);
+        let world = World::new(dice, Trace::new(lines), court);
         let simulation = Simulation {
             world,
             setup: Arc::new(setup),
+            inside: Inside::of(&inventory.documents.instances),
+            quantum: if script.mode.is_small() { QUANTUM_SMALL } else { QUANTUM },
             inventory,
             lives: BTreeMap::new(),
             upgrade: Upgrade::of(&script),
@@ -138,6 +162,11 @@ impl Simulation {
                 process.rate = *rate;
                 // Machines that were switched on at different times.
                 process.local = member.0 * 1_000_000_000_000;
+                if script.mode.is_small() {
+                    // Wall clocks that agree: members would write events about them.
+                    process.wall_step = (script.members - member.0) * 1_000_000_000_000;
+                    process.platter.born = Some(0);
+                }
             }
         }
     }
@@ -172,8 +201,17 @@ impl Simulation {
         {
             return self.give_up("the cluster is not armed");
         }
-        self.run_until(BEGIN * 1000);
-        true
+        if !self.script.mode.is_small() {
+            self.run_until(BEGIN * 1000);
+            return true;
+        }
+        // A node that was never judged is never failed over.
+        let is_watched = |inner: &mut Inner| {
+            let state = &inner.court.scene.state;
+            state.instances.values().all(|it| state.nodes[&it.node].verdict == policies::Verdict::Healthy)
+        };
+        self.insist(|_| {}, |simulation| simulation.world.with(is_watched))
+            || self.give_up("nodes are not heard")
     }
 
     fn give_up(&self, why: &str) -> bool {
@@ -199,13 +237,17 @@ impl Simulation {
         members.into_iter().filter(|member| member.voter).map(|member| member.id).collect()
     }
 
-    fn trouble(&mut self, only: Option<&[usize]>) {
-        let faults = self.script.faults.clone();
+    /// `origin`: from when the script's times count, in µs.
+    fn trouble(&mut self, origin: u64, only: Option<&[usize]>) {
+        let (faults, has_copies) = (self.script.faults.clone(), self.script.mode == Mode::Copies);
         self.world.with(|inner| {
-            inner.clients();
+            inner.clients(if has_copies { 600 } else { 900 });
+            if has_copies {
+                inner.watch_touch(&BTreeMap::new());
+            }
             for (number, (at, fault)) in faults.into_iter().enumerate() {
                 if only.is_none_or(|only| only.contains(&number)) {
-                    inner.at(at * 1000, move |inner| inner.happen(&fault));
+                    inner.at(origin + at * 1000, move |inner| inner.happen(&fault));
                 }
             }
         });
@@ -222,11 +264,12 @@ impl Simulation {
 
     /// One quantum: what is due happens, then every member runs.
     fn step(&mut self) {
-        self.now += QUANTUM;
+        self.now += self.quantum;
         let now = self.now;
         self.world.with(|inner| {
             inner.advance(now);
             self.upgrade.go_on(inner);
+            self.inside.follow(inner);
         });
         let mut members: Vec<MemberId> = self.world.with(|inner| inner.processes.keys().copied().collect());
         // Nobody is always first.
@@ -242,7 +285,7 @@ impl Simulation {
         let turn = self.world.with(|inner| {
             let now = inner.now;
             let process = inner.process(member);
-            let length = QUANTUM * process.rate / 1000;
+            let length = self.quantum * process.rate / 1000;
             process.local += length;
             let asleep = now < process.asleep_until;
             let stepped = std::mem::take(&mut process.wall_stepped);
@@ -253,7 +296,8 @@ impl Simulation {
             let paused = asleep || now < process.paused_until;
             let suspended = if paused { 0 } else { std::mem::take(&mut process.suspended) };
             let owed = if paused { 0 } else { std::mem::take(&mut process.unserved) };
-            let restarts = !process.running && process.restart_at.is_some_and(|at| now >= at);
+            let restarts =
+                !process.running && !process.homeless && process.restart_at.is_some_and(|at| now >= at);
             Turn { length: owed, jump: owed > 2 * length, suspended, stepped, restarts, paused }
         });
         if turn.restarts {
@@ -308,18 +352,60 @@ impl Simulation {
         while self.now < end {
             if self.now >= next {
                 next = self.now + 2_000_000;
-                self.world.with(|inner| tend(inner, &script));
+                self.world.with(|inner| {
+                    self.inside.revive(inner);
+                    tend(inner, &script);
+                });
             }
             self.step();
-            if self.world.with(|inner| !inner.court.violations.is_empty() || sick(inner).is_empty()) {
+            if self.world.with(|inner| !inner.court.violations.is_empty() || self.broken(inner).is_empty()) {
                 return;
             }
         }
         self.world.with(|inner| {
-            for what in sick(inner) {
+            for what in self.broken(inner) {
                 inner.court.accuse(inner.now, "recovery", what);
             }
         });
+    }
+
+    fn broken(&self, inner: &mut Inner) -> Vec<String> {
+        let mut broken = sick(inner);
+        broken.extend(self.inside.missing(inner));
+        broken
+    }
+
+    /// Stops the clones, and waits until every member takes part again or a loss is reported.
+    fn settle(&mut self) {
+        let (watched, end) = (self.now + FAILS_OVER_AGAIN * 1000, self.now + SETTLING * 1000);
+        let applied = self.world.with(|inner| {
+            inner.stop_clones();
+            inner.court.scene.state.applied
+        });
+        loop {
+            let is_fit = |store: Store| {
+                store.concerns().iter().all(|(id, it)| *id != store.me() || !it.costs_its_vote())
+                    && store.read(|state| state.applied) > applied
+            };
+            let fit = self.lives.values().filter_map(|life| life.store.borrow().clone()).map(is_fit);
+            let is_whole = fit.filter(|is_fit| *is_fit).count() as u64 == self.script.members;
+            let is_over = |inner: &mut Inner| match &inner.court.forgotten {
+                _ if !inner.court.violations.is_empty() => true,
+                Some(it) if it.is_reported() => true,
+                Some(it) if it.unreported().is_some() => inner.now >= end,
+                Some(it) if it.has_lost_a_failover() => inner.now >= watched,
+                Some(it) if it.is_forked() => true,
+                Some(_) | None => is_whole,
+            };
+            if self.world.with(is_over) {
+                return;
+            }
+            if self.now >= end {
+                let what = "not every member takes part again".to_owned();
+                return self.world.with(|inner| inner.court.accuse(inner.now, "recovery", what));
+            }
+            self.run_until(self.now + 100_000);
+        }
     }
 
     fn finish(self) -> Report {
@@ -328,7 +414,8 @@ impl Simulation {
         let now = self.now;
         drop(self.lives);
         self.world.with(|inner| {
-            for state in states {
+            let is_forked = inner.court.forgotten.as_ref().is_some_and(Forgotten::is_forked);
+            for state in states.into_iter().filter(|_| !is_forked) {
                 if state.applied == inner.court.scene.state.applied && state != inner.court.scene.state {
                     inner.court.accuse(now, "log", "a member's state at the end differs".to_owned());
                 }
@@ -394,10 +481,11 @@ fn heal(inner: &mut Inner, script: &Script) {
     }
 }
 
-/// Fewer than half of the members never come back; but not while one is being replaced, for then who votes is in flux.
+/// Fewer than half of the members never come back; but not while one is being replaced, for then who votes is in flux, and
+/// not those that return with their instances.
 fn lose_some(inner: &mut Inner, script: &Script) {
     let replaces = |fault: &Fault| matches!(fault, Fault::Order(Order::Replace { .. }));
-    if script.faults.iter().any(|(_, fault)| replaces(fault)) {
+    if script.mode == Mode::Inside || script.faults.iter().any(|(_, fault)| replaces(fault)) {
         return;
     }
     let first = inner.dice.between(1, script.members);

@@ -7,7 +7,7 @@
 use super::campaign::Run;
 use super::fault::{Fault, Order};
 use super::machine::Mood;
-use super::script::Script;
+use super::script::{Mode, Script};
 
 /// Everything that a seed decides, one line each.
 pub fn script(script: &Script) -> String {
@@ -53,14 +53,16 @@ fn scenario(drawn: &Script, run: &Run) -> String {
         out.push_str(&format!("node {name} rack=r{}\n", number / 4));
     }
     for number in 0..drawn.instances {
-        out.push_str(&format!("instance i{number:02} on n{number:02}\n"));
+        let member =
+            if drawn.mode == Mode::Inside { format!(" member={}", number + 1) } else { String::new() };
+        out.push_str(&format!("instance i{number:02} on n{number:02}{member}\n"));
     }
     out.push('\n');
     for (number, (at, fault)) in drawn.faults.iter().enumerate() {
         if run.only.as_ref().is_some_and(|only| !only.contains(&number)) {
             continue;
         }
-        let at = at - super::script::BEGIN;
+        let at = if drawn.mode.is_small() { *at } else { at - super::script::BEGIN };
         let lines = phrases(fault);
         if lines.is_empty() {
             out.push_str(&format!("# at {at}ms {fault}\n"));
@@ -111,6 +113,10 @@ fn phrases(fault: &Fault) -> Vec<(u64, String)> {
         Fault::Pause { .. }
         | Fault::Trap { .. }
         | Fault::LyingDisk { .. }
+        | Fault::Snapshot { .. }
+        | Fault::RollBack { .. }
+        | Fault::Clone { .. }
+        | Fault::Blackout { .. }
         | Fault::Echo { .. }
         | Fault::Suspend { .. }
         | Fault::Rate { .. }

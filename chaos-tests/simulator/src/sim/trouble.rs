@@ -87,6 +87,12 @@ impl Inner {
                 process.platter.rot(bytes, &mut dice);
                 process.unsound = true;
             }
+            Fault::Snapshot { member } => self.take_snapshot(member),
+            Fault::RollBack { member, as_file, down } => self.roll_back(member, as_file, down * MS),
+            Fault::Clone { member, as_file, takes_address } => {
+                self.start_clone(member, as_file, takes_address);
+            }
+            Fault::Blackout { length, starts_all } => self.black_out(length * MS, starts_all),
             other @ (Fault::Hang { .. }
             | Fault::AgentDies { .. }
             | Fault::Panic { .. }
@@ -145,6 +151,10 @@ impl Inner {
             | Fault::Trap { .. }
             | Fault::LyingDisk { .. }
             | Fault::Rot { .. }
+            | Fault::Snapshot { .. }
+            | Fault::RollBack { .. }
+            | Fault::Clone { .. }
+            | Fault::Blackout { .. }
             | Fault::Echo { .. }
             | Fault::Suspend { .. }
             | Fault::Rate { .. }
@@ -372,15 +382,15 @@ impl Inner {
         self.call(member, Call::Read { request });
     }
 
-    /// Clients, for ever.
-    pub fn clients(&mut self) {
-        let pause = self.dice.between(100, 900);
-        self.after(pause * MS, |inner| {
+    /// Clients, for ever, at most `pause_max` ms apart.
+    pub fn clients(&mut self, pause_max: u64) {
+        let pause = self.dice.between(100, pause_max);
+        self.after(pause * MS, move |inner| {
             match inner.dice.chance(600) {
                 true => inner.propose("client", Command::Note { text: format!("note {}", inner.requests) }),
                 false => inner.read(),
             }
-            inner.clients();
+            inner.clients(pause_max);
         });
     }
 }

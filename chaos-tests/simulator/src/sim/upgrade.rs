@@ -20,7 +20,11 @@ impl Upgrade {
     /// A fifth of all seeds begins with old members.
     pub(super) fn of(script: &Script) -> Upgrade {
         let mut dice = Dice::of(script.seed, "upgrade");
-        Upgrade { old: if dice.chance(200) { script.members } else { 0 }, next: 0, dice }
+        Upgrade {
+            old: if dice.chance(200) && !script.mode.is_small() { script.members } else { 0 },
+            next: 0,
+            dice,
+        }
     }
 
     pub(super) fn supports(&self, member: MemberId) -> Level {

@@ -113,6 +113,14 @@ pub struct Process {
     pub asleep_until: u64,
     /// What CLOCK_BOOTTIME is to jump ahead by when it wakes, in ns.
     pub suspended: u64,
+    /// The last snapshot of its disk.
+    pub snapshot: Option<super::disk::Platter>,
+    /// The member that it says it is, if it is a clone.
+    pub clone_of: Option<MemberId>,
+    /// Another process answers at its address, or it has none that anybody knows.
+    pub unaddressed: bool,
+    /// It runs inside an instance that runs nowhere, and so cannot start.
+    pub homeless: bool,
 }
 
 /// A proposal that seems older, in ms, was made before the clock was moved.
@@ -222,6 +230,7 @@ impl Inner {
             Fact::Trouble { what } => self.trace.tell(now, || format!(">    {what}")),
             Fact::Started { member, .. } => self.trace.tell(now, || format!(">    {member} starts")),
             Fact::Died { member, how } => self.trace.tell(now, || format!(">    {member} dies ({how})")),
+            Fact::Warned { .. } => self.trace.tell(now, || format!("is   {fact}")),
             Fact::Sent { member, deed, .. } => self.trace.tell(now, || format!("do   {deed} ({member})")),
             Fact::Power { .. } | Fact::Session { .. } | Fact::Port { .. } => {
                 self.trace.tell(now, || fact.to_string().replacen("world  ", "is   ", 1));
@@ -238,6 +247,9 @@ impl Inner {
             | Fact::Looked { .. }
             | Fact::Installed { .. }
             | Fact::Viewed { .. }
+            | Fact::Copied { .. }
+            | Fact::PutBack { .. }
+            | Fact::InTouch { .. }
             | Fact::Asked { .. }
             | Fact::Answered { .. } => {}
         }

@@ -1,0 +1,122 @@
+//! Which disks are old copies, and which other disks can prove it. Worked out from the world's facts, not from the members' cards.
+
+use super::{Fact, Request};
+use policies::{MemberId, Wall};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// From a member's progress until one that is in touch with it has that on its disk, in µs: a second until it is recorded, one
+/// for a greeting that is lost, and one until the other has written it.
+const SEEN_AFTER: u64 = 3_000_000;
+
+#[derive(Clone, Debug, Default)]
+struct Disk {
+    member: MemberId,
+    /// For each member the time up to which its progress is surely on this disk.
+    saw: BTreeMap<MemberId, u64>,
+    old: Option<Old>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Old {
+    /// When its member first had an entry that the copy surely lacks.
+    outdated: Option<u64>,
+    as_file: bool,
+}
+
+#[derive(Debug)]
+struct Snapshot {
+    disk: Disk,
+    taken: u64,
+    outdated: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Disks {
+    /// By process.
+    disks: BTreeMap<MemberId, Disk>,
+    snapshots: BTreeMap<MemberId, Snapshot>,
+    /// When each client's proposal was made, by its stamp.
+    asked: BTreeMap<Wall, u64>,
+}
+
+impl Disk {
+    fn exposes(&self, other: &Disk) -> bool {
+        let outdated = other.old.and_then(|old| old.outdated);
+        outdated.is_some_and(|outdated| self.saw.get(&other.member).is_some_and(|saw| *saw >= outdated))
+    }
+}
+
+impl Disks {
+    pub(super) fn take(&mut self, now: u64, fact: &Fact) {
+        match fact {
+            Fact::Started { member, .. } => {
+                self.disks.entry(*member).or_insert_with(|| Disk { member: *member, ..Disk::default() });
+            }
+            Fact::Asked { what: Request::Propose(proposal), .. } => drop(self.asked.insert(proposal.at, now)),
+            Fact::Applied { member, proposal, .. } => {
+                if let (Some(snapshot), Some(asked)) =
+                    (self.snapshots.get_mut(member), self.asked.get(&proposal.at))
+                    && *asked > snapshot.taken
+                {
+                    snapshot.outdated.get_or_insert(now);
+                }
+            }
+            Fact::InTouch { hosts: [one, other], since } if now - since >= SEEN_AFTER => {
+                for (host, seen) in [(one, other), (other, one)] {
+                    // What an old copy does after its return proves nothing about what it has lost.
+                    let is_old = self.disks.get(seen).is_some_and(|disk| disk.old.is_some());
+                    if let Some(disk) = self.disks.get_mut(host).filter(|_| !is_old) {
+                        disk.saw.insert(*seen, now - SEEN_AFTER);
+                    }
+                }
+            }
+            Fact::Copied { member } => {
+                let disk = self.disks.get(member).cloned().unwrap_or_default();
+                self.snapshots.insert(*member, Snapshot { disk, taken: now, outdated: None });
+            }
+            Fact::PutBack { member, host, as_file } => {
+                if let Some(Snapshot { disk, outdated, .. }) = self.snapshots.get(member) {
+                    let old = Some(Old { outdated: *outdated, as_file: *as_file });
+                    self.disks.insert(*host, Disk { old, ..disk.clone() });
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn old(&self) -> impl Iterator<Item = &Disk> {
+        self.disks.values().filter(|disk| disk.old.is_some())
+    }
+
+    /// Members of which an old copy is in use, by themselves or by a clone.
+    pub(super) fn rolled_back(&self) -> BTreeSet<MemberId> {
+        self.old().map(|disk| disk.member).collect()
+    }
+
+    pub(super) fn is_cloned(&self, member: MemberId) -> bool {
+        self.disks.iter().any(|(host, disk)| disk.member == member && *host != member)
+    }
+
+    pub(super) fn members(&self) -> usize {
+        self.disks.iter().filter(|(host, disk)| **host == disk.member).count()
+    }
+
+    pub(super) fn are_all_files(&self) -> bool {
+        self.disks.values().all(|disk| disk.old.is_some_and(|old| old.as_file))
+    }
+
+    /// True if a majority of three has forgotten, or if two can form one without either finding the other out.
+    pub(super) fn can_lose(&self) -> bool {
+        let is_fooled = |old: &Disk, other: &Disk| {
+            other.member != old.member && !other.exposes(old) && !old.exposes(other)
+        };
+        self.rolled_back().len() * 2 > self.members()
+            || self.old().any(|old| self.disks.values().any(|other| is_fooled(old, other)))
+    }
+
+    /// True if some member is left as it was, and every old copy is found out once all have met.
+    pub(super) fn are_all_exposed(&self) -> bool {
+        self.rolled_back().len() < self.members()
+            && self.old().all(|old| self.disks.values().any(|it| it.member != old.member && it.exposes(old)))
+    }
+}

@@ -1,0 +1,229 @@
+//! **Nothing that was confirmed is lost in silence, although disks are rolled back and cloned**; and no member is called an old
+//! copy or a clone that is none. (`docs/recovery.md`.)
+//!
+//! While one member can prove each old copy to be one before it votes, nothing may be lost, and all other checkers apply. Otherwise
+//! the log may fork. The fork must then be reported, unless no disk shows a sign of it; such runs are counted as `LIMIT`. After a
+//! fork only the checkers of the world itself mean anything.
+
+use super::disks::Disks;
+use super::{Checker, Entries, Fact, Scene, Warning};
+use policies::{
+    Cause, ClusterState, Command, Decision, LogIndex, MemberId, NodeState, Owner, Proposal, Step,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Arc;
+
+/// From a node's heartbeats to a decision that knows of them, in µs.
+const KNOWN_AFTER: u64 = 1_000_000;
+
+#[derive(Debug, Default)]
+pub struct Forgotten {
+    disks: Disks,
+    /// The history before any fork.
+    entries: Entries,
+    /// The running processes: when each started, and its state.
+    lives: BTreeMap<MemberId, (u64, ClusterState)>,
+    can_lose: bool,
+    fork: Option<Fork>,
+    is_reported: bool,
+}
+
+#[derive(Debug)]
+struct Fork {
+    /// The last entry that both histories have.
+    after: LogIndex,
+    /// Processes that have applied a lost entry, and still run.
+    knowing: BTreeSet<MemberId>,
+    has_two_owners: bool,
+}
+
+impl Checker for Forgotten {
+    fn name(&self) -> &'static str {
+        "forgotten"
+    }
+
+    fn see(&mut self, scene: &Scene, fact: &Fact) -> Result<(), String> {
+        self.disks.take(scene.now, fact);
+        match fact {
+            Fact::PutBack { member, host, .. } => {
+                self.can_lose |= self.disks.can_lose();
+                if member == host && scene.state.running().next().is_some() {
+                    scene.sometimes("a member is rolled back in mid-failover");
+                }
+            }
+            Fact::Died { member, .. } => {
+                self.lives.remove(member);
+                if let Some(fork) = &mut self.fork {
+                    fork.knowing.remove(member);
+                }
+            }
+            Fact::Installed { member, state } => {
+                self.lives.entry(*member).or_insert_with(|| (scene.now, ClusterState::default())).1 =
+                    ClusterState::clone(state);
+            }
+            Fact::Applied { member, index, proposal } => {
+                return self.applied(scene, *member, *index, proposal);
+            }
+            Fact::Warned { member, of } => return self.warned(scene, *member, *of),
+            Fact::Sent { member, deed, .. } if self.disks.are_all_files() => {
+                return Err(format!("{member} sent `{deed}`, although all members came back from files"));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn end(&mut self, scene: &Scene) -> Result<(), String> {
+        let (old, all) = (self.disks.rolled_back().len(), self.disks.members());
+        match old {
+            0 => return Ok(()),
+            1 => scene.sometimes("one member is rolled back"),
+            _ if old < all => scene.sometimes("several members are rolled back"),
+            _ if self.disks.are_all_files() => scene.sometimes("all members come back from files"),
+            _ => scene.sometimes("all members are rolled back"),
+        }
+        if let Some(sign) = self.unreported() {
+            return Err(format!("confirmed changes are lost, and nothing says so, although {sign}"));
+        }
+        scene.sometimes(match (&self.fork, self.is_reported) {
+            (None, false) => "a rollback loses nothing",
+            (None, true) => "a rollback loses nothing, but is reported as if it might have",
+            (Some(_), true) => "a loss is reported",
+            (Some(_), false) if old == all => {
+                "LIMIT: a rollback of all members shows no sign, and changes are lost"
+            }
+            (Some(_), false) => "LIMIT: no member saw what an old copy has forgotten, and changes are lost",
+        });
+        if self.has_lost_a_failover() {
+            scene.sometimes("a failover is forgotten");
+        }
+        if self.fork.as_ref().is_some_and(|fork| fork.has_two_owners) {
+            scene.sometimes("LIMIT: a failover is forgotten unnoticed, and its instance gets two owners");
+        }
+        Ok(())
+    }
+}
+
+impl Forgotten {
+    pub fn is_forked(&self) -> bool {
+        self.fork.is_some()
+    }
+
+    /// True once operators were told that changes may be lost.
+    pub fn is_reported(&self) -> bool {
+        self.is_reported
+    }
+
+    /// The sign by which the members must notice a loss that they have not reported yet.
+    pub fn unreported(&self) -> Option<&'static str> {
+        match self.fork.as_ref().filter(|_| !self.is_reported)? {
+            _ if self.disks.are_all_files() => Some("all members came back from files"),
+            fork if !fork.knowing.is_empty() => Some("a running member has applied them"),
+            _ if self.disks.are_all_exposed() => Some("every old copy can be found out"),
+            _ => None,
+        }
+    }
+
+    /// True if steps of a failover are among what is lost.
+    pub fn has_lost_a_failover(&self) -> bool {
+        let mut lost =
+            self.fork.iter().flat_map(|fork| self.entries.range((Excluded(fork.after), Unbounded)));
+        lost.any(|(_, it)| {
+            matches!(it.command, Command::Lead { step: Step::Operate { owner: Owner::Failover(_), .. }, .. })
+        })
+    }
+
+    /// Whether another checker's objection follows from a documented limit.
+    pub(super) fn excuses(&mut self, checker: &str) -> bool {
+        let is_unnoticed = self.has_lost_a_failover() && !self.is_reported;
+        match (checker, &mut self.fork) {
+            ("writer" | "identity", Some(fork)) => {
+                // A second owner stays one after the loss is reported.
+                fork.has_two_owners |= is_unnoticed;
+                fork.has_two_owners
+            }
+            (_, Some(_)) => true,
+            // A read may come before the first entry of the other history.
+            ("linear", None) => self.can_lose,
+            (_, None) => false,
+        }
+    }
+
+    fn applied(
+        &mut self,
+        scene: &Scene,
+        host: MemberId,
+        index: LogIndex,
+        proposal: &Arc<Proposal>,
+    ) -> Result<(), String> {
+        let Some((_, state)) = self.lives.get_mut(&host) else { return Ok(()) };
+        let after = state.applied;
+        let is_taken = state.apply(index, proposal).is_ok();
+        self.is_reported |= is_taken && matches!(proposal.command, Command::Distrust { .. });
+        if self.fork.is_some() {
+            return match &proposal.command {
+                Command::Lead { step: Step::Begin(decision), .. } if is_taken => {
+                    self.begun(scene, host, decision)
+                }
+                _ => Ok(()),
+            };
+        }
+        let skips = after < index && self.entries.range((Excluded(after), Excluded(index))).next().is_some();
+        let differs = self.entries.range(index..).next().is_some_and(|known| known != (&index, proposal));
+        if !skips && !differs {
+            self.entries.insert(index, Arc::clone(proposal));
+            return Ok(());
+        }
+        let knows = |(other, (_, state)): (&MemberId, &(u64, ClusterState))| {
+            (*other != host && state.applied > after).then_some(*other)
+        };
+        let knowing = self.lives.iter().filter_map(knows).collect();
+        self.fork = Some(Fork { after, knowing, has_two_owners: false });
+        match self.can_lose {
+            true => Ok(()),
+            false => Err(format!(
+                "{host} has lost what followed {after}, although every old copy could be found out"
+            )),
+        }
+    }
+
+    /// No failover may begin for a node that no member has heard since it started, while a spare runs its instance.
+    fn begun(&self, scene: &Scene, host: MemberId, decision: &Decision) -> Result<(), String> {
+        let Some((_, state)) = self.lives.get(&host).filter(|_| decision.cause != Cause::Ordered) else {
+            return Ok(());
+        };
+        let heard = scene.truth.heard.get(&decision.from);
+        let has_heard = |(member, (started, _)): (&MemberId, &(u64, ClusterState))| {
+            heard.and_then(|heard| heard.get(member)).is_some_and(|(_, last)| last >= started)
+        };
+        let instance = decision.instance.as_ref().and_then(|name| state.instances.get(name));
+        let volumes = instance.into_iter().flat_map(|record| &record.instance.volumes);
+        let mut writers = volumes.flat_map(|volume| scene.truth.live_writers(&volume.volume));
+        let running = writers.find(|node| {
+            state.nodes.get(node).is_some_and(|record| record.state == NodeState::Spare)
+                && scene.truth.hears_for(node, host, scene.now) > Some(KNOWN_AFTER + scene.on_its_way)
+        });
+        match running.filter(|_| !self.lives.iter().any(has_heard)) {
+            Some(spare) => {
+                Err(format!("{} is failed over, although {spare} runs its instance", decision.from))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn warned(&mut self, scene: &Scene, member: MemberId, of: Warning) -> Result<(), String> {
+        let is_true = match of {
+            Warning::OldCopy => self.disks.rolled_back().contains(&member),
+            Warning::Clone => self.disks.is_cloned(member),
+            Warning::Loss => self.can_lose,
+        };
+        match of {
+            _ if !is_true => return Err(format!("operators are warned of {member} ({of:?}) without cause")),
+            Warning::OldCopy => scene.sometimes("an old copy is found"),
+            Warning::Clone => scene.sometimes("a clone is refused"),
+            Warning::Loss => self.is_reported = true,
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,117 @@
+//! Members inside instances: each runs, hangs, is cut off and dies with its node, and its disk is its instance's volume.
+
+use super::machine::{Life, Mood};
+use super::world::{Death, Inner};
+use policies::{Instance, MemberId, NodeId, Waiting};
+use std::collections::BTreeMap;
+
+/// How long what is found at one step holds, in µs: past the next.
+const UNTIL_NEXT: u64 = 15_000;
+/// After a power failure nodes are switched on within this time, in µs.
+const SWITCHED_ON_WITHIN: u64 = 2_000_000;
+
+pub(super) struct Inside {
+    instances: Vec<Instance>,
+    /// Where each member runs or ran last, and in which start of that node.
+    homes: BTreeMap<MemberId, (NodeId, u64)>,
+}
+
+impl Inside {
+    pub(super) fn of(instances: &[Instance]) -> Inside {
+        let instances = Vec::from_iter(instances.iter().filter(|it| it.member.is_some()).cloned());
+        let homes = instances.iter().filter_map(|it| Some((it.member?, (it.node.clone(), 1)))).collect();
+        Inside { instances, homes }
+    }
+
+    /// Makes each member share the fate of its node.
+    pub(super) fn follow(&mut self, inner: &mut Inner) {
+        for (instance, member) in self.instances.iter().filter_map(|it| Some((it, it.member?))) {
+            let machine = inner.array.home_of(instance).map(|node| &inner.machines[node]);
+            let machine = machine.filter(|it| it.power && it.life != Life::Boots && it.epoch.0 > 0);
+            let Some((home, hangs, cut_until)) =
+                machine.map(|it| ((it.name.clone(), it.starts), it.life == Life::Hangs, it.nic_cut_until))
+            else {
+                inner.evict(member);
+                continue;
+            };
+            if self.homes[&member].0 != home.0 {
+                inner.court.scene.sometimes("a member returns on a spare");
+            }
+            let (is_cut, next) =
+                (inner.now < cut_until || !inner.array.is_connected(&home.0), inner.now + UNTIL_NEXT);
+            self.homes.insert(member, home);
+            let process = inner.process(member);
+            process.homeless = hangs;
+            if hangs {
+                process.paused_until = next;
+            }
+            if is_cut {
+                inner.isolate(member, UNTIL_NEXT);
+                inner.cut_nodes.extend(inner.machines.keys().map(|node| ((node.clone(), member), next)));
+            }
+        }
+    }
+
+    /// Without a quorum nothing helps itself: an operator repairs and restarts the nodes that hold a member and do not work.
+    pub(super) fn revive(&self, inner: &mut Inner) {
+        let homes = self.instances.iter().filter_map(|instance| inner.array.home_of(instance));
+        let works = |node: &&NodeId| {
+            let machine = &inner.machines[*node];
+            let runs = machine.kernel_answers() && machine.epoch.0 > 0
+                || machine.power && machine.life == Life::Boots;
+            runs && inner.now >= machine.nic_cut_until && inner.array.is_connected(node)
+        };
+        let (working, broken): (Vec<&NodeId>, Vec<&NodeId>) = homes.partition(works);
+        if working.len() * 2 > self.instances.len() {
+            return;
+        }
+        for node in Vec::from_iter(broken.into_iter().cloned()) {
+            inner
+                .court
+                .scene
+                .sometimes("most members are lost at once, and an operator restarts their nodes");
+            inner.lose_power(&node);
+            let machine = inner.machine(&node);
+            (machine.mood, machine.nic_cut_until) = (Mood::Honest, 0);
+            inner.gain_power(&node);
+        }
+    }
+
+    /// Members that do not run.
+    pub(super) fn missing(&self, inner: &Inner) -> impl Iterator<Item = String> {
+        let missing = self.homes.keys().filter(|member| !inner.processes[member].is_up());
+        missing.map(|member| format!("{member} has not come back"))
+    }
+}
+
+/// Counts a leader that wants to hand over.
+pub(super) fn note_reasons(inner: &Inner, view: &policies::View) {
+    let mut reasons = view.instances.values().flatten();
+    if reasons.any(|why| matches!(why, Waiting::HandsOver { .. })) {
+        inner.court.scene.sometimes("a leader hands over before its node is stopped");
+    }
+}
+
+impl Inner {
+    /// Its node is off or has lost the volume, and with it what was not synced.
+    fn evict(&mut self, member: MemberId) {
+        let leads = self.court.scene.state.leadership.is_some_and(|leadership| leadership.member == member);
+        if leads && self.process(member).is_up() {
+            self.court.scene.sometimes("a leader dies with its node");
+        }
+        self.process(member).homeless = true;
+        self.doom(member, Some(Death::Power));
+    }
+
+    pub(super) fn black_out(&mut self, length: u64, starts_all: bool) {
+        self.court.scene.sometimes("everything is off, then on");
+        for node in Vec::from_iter(self.machines.keys().cloned()) {
+            let starts = starts_all || self.machine(&node).power;
+            self.lose_power(&node);
+            let later = length + self.dice.between(0, SWITCHED_ON_WITHIN);
+            if starts {
+                self.after(later, move |inner| inner.gain_power(&node));
+            }
+        }
+    }
+}
