@@ -22,6 +22,7 @@ enum Name {
     Starting,
     Spare,
     Mode,
+    Quorum,
 }
 
 #[derive(Debug, Serialize)]
@@ -45,6 +46,7 @@ fn closed_by(why: &Waiting) -> Option<Name> {
         Waiting::FirstHeartbeat { .. } => Name::Starting,
         Waiting::NoFittingSpare { .. } => Name::Spare,
         Waiting::Shadow { .. } | Waiting::Approval { .. } | Waiting::OutsideWindow { .. } => Name::Mode,
+        Waiting::QuorumNeeds { .. } | Waiting::HandsOver { .. } => Name::Quorum,
         _ => return None,
     })
 }
@@ -73,7 +75,8 @@ pub(crate) fn of_refusal(state: &ClusterState, record: &NodeRecord, why: &Waitin
     ];
     let is_ordered = matches!(record.state, NodeState::Quarantined { .. })
         || state.instance_on(node).is_some_and(|it| it.evacuate.is_some());
-    let stops_orders = |name| matches!(name, Name::FencesInFlight | Name::FencesPer10Min | Name::Spare);
+    let stops_orders =
+        |name| matches!(name, Name::FencesInFlight | Name::FencesPer10Min | Name::Spare | Name::Quorum);
     let checked = |(name, by_state, limit): (Name, _, _)| {
         let open = match name.cmp(&closed) {
             Ordering::Less => Some(true),
@@ -82,5 +85,6 @@ pub(crate) fn of_refusal(state: &ClusterState, record: &NodeRecord, why: &Waitin
         };
         (!is_ordered || stops_orders(name) || name == closed).then_some(Checked { name, open, limit })
     };
-    gates.into_iter().filter_map(checked).collect()
+    let quorum = state.member_on(node).map(|_| (Name::Quorum, None, None));
+    gates.into_iter().chain(quorum).filter_map(checked).collect()
 }

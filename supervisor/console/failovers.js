@@ -137,6 +137,7 @@ const GATES = {
   starting: () => 'Has the node had its time to start?',
   spare: () => 'Does a spare fit?',
   mode: () => 'Does the policy let the cluster act?',
+  quorum: () => 'Can the cluster do without the member on this node?',
 };
 const ANSWERS = new Map([[true, ['yes', 'ok', 'Yes']], [false, ['no', 'bad', 'No']], [null, ['dot', 'rest', 'Not checked']]]);
 

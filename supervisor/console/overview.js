@@ -24,6 +24,8 @@ export const NEXT_STEPS = {
   hold_settles: BY_ITSELF,
   fences_in_flight: BY_ITSELF,
   fences_per10_min: BY_ITSELF,
+  hands_over: BY_ITSELF,
+  quorum_needs: 'Start the members that are down.',
   unfenceable: 'Check the BMC’s address and password.',
 };
 

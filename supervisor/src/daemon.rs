@@ -117,6 +117,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     };
     let tls = credentials.api_server(store.clone()).map_err(DaemonError::Tls)?;
     let mut notices = JoinSet::new();
+    notices.spawn(crate::clock::follow(store.clone()).map(Ok));
     notices.spawn(crate::concerns::tend(store.clone()).map(Ok));
     notices.spawn(notices::run(home.clone(), state.clone()));
     notices.spawn(crate::instance_backups::tend(store.clone()).map(Ok));
