@@ -1,7 +1,7 @@
 //! What needs which cluster level.
 //!
 //! Why it exists: members of two releases apply one log, and must reach the same state. So nothing enters the log that one of
-//! them could not read, and a rule of `apply` changes only behind `state.level` (`docs/upgrades.md`).
+//! them could not read, and a rule of `apply` changes only behind `state.level` (`docs/upgrading.md`).
 //! What it never does: lower the level.
 
 use crate::command::{Command, Documents, Hand, Owner, Rejected, Step};

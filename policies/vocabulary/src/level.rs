@@ -1,4 +1,4 @@
-//! The cluster level: which rules the log is applied by (`docs/upgrades.md`).
+//! The cluster level: which rules the log is applied by (`docs/upgrading.md`).
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
