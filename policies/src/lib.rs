@@ -66,6 +66,7 @@ pub mod state;
 mod steps;
 pub mod text;
 mod unable;
+mod users;
 mod verify;
 pub mod view;
 pub mod wait_end;

@@ -103,7 +103,7 @@ impl Proof {
 /// `None` if no user has this credential.
 fn user(access: &Access, credential: &Credential) -> Option<Result<Caller, Problem>> {
     let (name, user) = access.holder(credential)?;
-    Some(match user.order.until.filter(|_| user.order.has_lapsed(clock::wall())) {
+    Some(match user.until.filter(|until| clock::wall() >= *until) {
         None => Ok(Caller::of_user(name, user)),
         Some(until) => Err(Problem::new(
             Code::NotAuthenticated,

@@ -101,8 +101,8 @@ pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<Vec<UserL
             role: Some(user.role),
             project: user.project.clone(),
             credential: credential.to_owned(),
-            until: user.order.until,
-            by: Some(user.order.by.clone()),
+            until: user.until,
+            by: Some(user.by.clone()),
         }
     });
     let in_file = state.tokens.callers().map_err(|error| Problem::broken(causes(&error)))?;

@@ -123,9 +123,9 @@ pub(super) fn everything() -> String {
         calm.nodes.iter().next().map(|(name, record)| (name.clone(), record.clone())).unwrap().1,
     );
     (state.instances, state.plans) = (calm.instances, failing.plans);
-    let order = policies::Order { until: Some(Wall(u64::MAX)), ..Default::default() };
+    let (by, until) = (String::new(), Some(Wall(u64::MAX)));
     let (role, credential) = (crate::auth::Role::Reader, crate::auth::credential_of(""));
-    let user = policies::access::User { role, project: None, credential, order };
+    let user = policies::access::User { role, project: None, credential, by, at: Wall(0), until };
     std::sync::Arc::make_mut(&mut state.access).users.insert("anna".parse().unwrap(), user);
     state.plans.values_mut().for_each(|plan| plan.phase = Phase::Done);
     text(&metrics, &state)

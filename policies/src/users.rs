@@ -1,0 +1,92 @@
+//! Adds, changes and removes users. Part of `apply`.
+
+use crate::access::{Access, AccessChange, Role, USERS_MAX, User};
+use crate::apply::Story;
+use crate::command::Rejected;
+use serde_json::json;
+use vocabulary::UserId;
+
+impl Access {
+    pub(crate) fn change(
+        &mut self,
+        story: &mut Story,
+        by: &str,
+        change: &AccessChange,
+    ) -> Result<(), Rejected> {
+        let at = story.at;
+        let (name, code, text) = match change {
+            AccessChange::Add { name, role, project, credential, until } => {
+                let (project, credential) = (project.clone(), credential.clone());
+                let user = User { role: *role, project, credential, by: by.to_owned(), at, until: *until };
+                self.has_room_for(name, &user)?;
+                (name, "user_added", format!("added user {name} {}", self.put(name, user)?))
+            }
+            AccessChange::Set { name, role, until } => {
+                let old = self.users.get(name).ok_or_else(|| not_there(name))?;
+                let user = User { role: *role, by: by.to_owned(), at, until: *until, ..old.clone() };
+                (name, "user_changed", format!("changed user {name} {}", self.put(name, user)?))
+            }
+            AccessChange::Remove { name } => {
+                self.users.remove(name).ok_or_else(|| not_there(name))?;
+                (name, "user_removed", format!("removed user {name}"))
+            }
+            AccessChange::Revoke { name } => {
+                has_room("revoked names", self.revoked.len())?;
+                self.revoked.insert(name.clone());
+                let text = format!("{by} revoked all credentials named {name}");
+                story.tell(&[], "revoked", json!({ "by": by, "name": name }), text);
+                return Ok(());
+            }
+            AccessChange::EndSessions { salt } => {
+                self.session_salt.clone_from(salt);
+                return Ok(());
+            }
+        };
+        story.tell(
+            &[format!("user/{name}")],
+            code,
+            json!({ "by": by, "user": name }),
+            format!("{by} {text}"),
+        );
+        Ok(())
+    }
+
+    fn has_room_for(&self, name: &UserId, user: &User) -> Result<(), Rejected> {
+        if self.users.contains_key(name) {
+            let why = "it exists already; for new credentials, remove it first".to_owned();
+            return Err(Rejected::BadValue { what: format!("user {name}"), why });
+        }
+        if let Some((other, _)) = self.holder(&user.credential) {
+            let (first, second) = (format!("user {other}"), format!("user {name}"));
+            return Err(Rejected::Conflict { what: "the certificate".to_owned(), first, second });
+        }
+        has_room("users", self.users.len())
+    }
+
+    /// Returns the user's rights in words.
+    fn put(&mut self, name: &UserId, user: User) -> Result<String, Rejected> {
+        let rights = match (&user.project, user.role) {
+            (Some(_), Role::Admin) => {
+                let why = "a project's user cannot be an admin; use the role operator".to_owned();
+                return Err(Rejected::BadValue { what: format!("user {name}"), why });
+            }
+            (Some(project), role) => format!("({role} in project {project})"),
+            (None, role) => format!("({role})"),
+        };
+        self.users.insert(name.clone(), user);
+        Ok(rights)
+    }
+}
+
+fn not_there(name: &UserId) -> Rejected {
+    Rejected::NotThere { what: format!("user {name}") }
+}
+
+fn has_room(what: &str, used: usize) -> Result<(), Rejected> {
+    match used < USERS_MAX {
+        true => Ok(()),
+        false => {
+            Err(Rejected::TooMany { what: what.to_owned(), now: used as u64 + 1, max: USERS_MAX as u64 })
+        }
+    }
+}
