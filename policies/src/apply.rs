@@ -30,7 +30,7 @@ impl Story {
             text = crate::text::printable(&text);
         }
         let (about, code) = (about.to_vec(), code.to_owned());
-        self.events.push(Event { index: self.index, at: self.at, about, text, code, values });
+        self.events.push(Event { index: self.index, at: self.at, about, text, code, values: values.into() });
     }
 
     /// Tells which instances are protected by another policy than before; the first ones by name.

@@ -4,6 +4,7 @@ use crate::access::AccessChange;
 use crate::applies::Applies;
 use crate::plan::{Decision, Evidence, Phase, Verdict};
 use crate::policy::{Acting, Backups, BadPolicy, Brakes, Detection, Fencing, Policy, Spares, Takeover};
+use crate::values::Values;
 use crate::waiting::Waiting;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -516,8 +517,8 @@ pub struct Event {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub code: String,
     /// What belongs to the code. It tells a tenant nothing that the text, its instances and its failovers do not.
-    #[serde(default, skip_serializing_if = "serde_json::Value::is_null")]
-    pub values: serde_json::Value,
+    #[serde(default, skip_serializing_if = "Values::is_empty")]
+    pub values: Values,
 }
 
 /// Why a command changed nothing.

@@ -55,7 +55,7 @@ impl ClusterState {
             let word = if new { "created" } else { "changed" };
             let text = format!("{by} {word} {about}");
             let (code, values) = (word.to_owned(), serde_json::json!({ "by": by, "object": about }));
-            events.push(Event { index, at, about: vec![about], text, code, values });
+            events.push(Event { index, at, about: vec![about], text, code, values: values.into() });
         };
         for document in &documents.policies {
             let new = !self.policies.contains_key(&document.name);

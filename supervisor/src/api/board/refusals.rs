@@ -73,7 +73,7 @@ fn told(event: &Event) -> Option<(&str, Told)> {
 }
 
 fn value(event: &Event, key: &str) -> Value {
-    event.values.get(key).cloned().unwrap_or_default()
+    event.values.get(key).unwrap_or_default()
 }
 
 fn refused(event: &Event) -> Refused {

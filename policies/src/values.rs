@@ -1,0 +1,32 @@
+//! The values of an event.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// A JSON object, kept as text. As a tree a verdict's takes 6 kB, and thousands can wait for the history.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Value", into = "Value")]
+pub struct Values(Box<str>);
+
+impl Values {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn get(&self, key: &str) -> Option<Value> {
+        Value::from(self.clone()).get_mut(key).map(Value::take)
+    }
+}
+
+impl From<Value> for Values {
+    fn from(tree: Value) -> Values {
+        Values(if tree.is_null() { Box::default() } else { tree.to_string().into() })
+    }
+}
+
+impl From<Values> for Value {
+    /// Only the empty text is no JSON.
+    fn from(values: Values) -> Value {
+        serde_json::from_str(&values.0).unwrap_or_default()
+    }
+}
