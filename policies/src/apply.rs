@@ -112,7 +112,7 @@ impl ClusterState {
     fn obey(&mut self, story: &mut Story, by: &str, command: &Command) -> Result<(), Rejected> {
         match command {
             Command::Note { text } => {
-                story.tell(&[], "note", json!({ "by": by, "text": text }), format!("{by}: {text}"))
+                story.tell(&[], "note", json!({ "by": by, "text": text }), format!("{by}: {text}"));
             }
             Command::Describe(documents) => {
                 let mut next = self.clone();

@@ -75,8 +75,9 @@ mod tests {
             let (last, proposal) = (last.0, Proposal::clone(proposal));
             let Command::Lead { leader, .. } = proposal.command else { panic!("{proposal:?}") };
             for more in 1..=number {
-                let next =
-                    Proposal { command: Command::Lead { leader, step: step(more) }, ..proposal.clone() };
+                let (at, command) =
+                    (Wall(proposal.at.0 + u64::from(more)), Command::Lead { leader, step: step(more) });
+                let next = Proposal { at, command, ..proposal.clone() };
                 entries.insert(LogIndex(last + u64::from(more)), Arc::new(next));
             }
         });
