@@ -12,6 +12,7 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 use vocabulary::{Permit, Refusal};
 
@@ -81,6 +82,17 @@ impl Drop for Guard {
     }
 }
 
+/// Under `nohup`, children would ignore SIGHUP as we do. A handler, which stays for good, ignores it for this process alone.
+fn let_children_hear_hangups() -> io::Result<()> {
+    let status = std::fs::read_to_string("/proc/self/status")?;
+    let ignored =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    match ignored.is_some_and(|signals| signals & 1 == 1) {
+        true => signal(SignalKind::hangup()).map(drop),
+        false => Ok(()),
+    }
+}
+
 fn command(program: &Path, group: i32) -> Command {
     let mut command = Command::new(program);
     command.env_clear().env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin").current_dir("/").process_group(group);
@@ -97,6 +109,7 @@ pub(crate) async fn run(
 ) -> Result<Ended, Stopped> {
     let limit = deadline.saturating_duration_since(Instant::now()).as_secs_f32();
     let script = if permit.is_some() { GUARD_OF_COMMAND } else { GUARD_OF_READING };
+    let_children_hear_hangups().map_err(Stopped::NotStarted)?;
     let mut guard = Guard::start(script).map_err(Stopped::NotStarted)?;
     let mut agent = command(program, guard.group).spawn().map_err(Stopped::NotStarted)?;
     permit.map_or(Ok(()), Permit::check).map_err(Stopped::NotPermitted)?;

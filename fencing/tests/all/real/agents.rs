@@ -108,3 +108,12 @@ async fn an_agent_and_its_tools_die_when_the_lease_ends_or_the_member_freezes() 
         await_end(&permit.pid);
     }
 }
+
+#[test]
+fn its_tools_die_too_in_a_member_that_was_started_with_nohup() {
+    let test = "real::agents::an_agent_and_its_tools_die_when_the_lease_ends_or_the_member_freezes";
+    let mut nohup = std::process::Command::new("nohup");
+    let said = nohup.arg(std::env::current_exe().unwrap()).args(["--exact", test]).output().unwrap().stdout;
+    let said = String::from_utf8_lossy(&said);
+    assert!(said.contains("ok. 1 passed"), "{said}");
+}
