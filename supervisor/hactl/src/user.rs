@@ -11,7 +11,6 @@ use reqwest::Method;
 use serde::Serialize;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
-use std::process::ExitCode;
 use supervisor::api::answers::{Committed, Members};
 use supervisor::api::{Code, NewUser, Problem, Revoking, UserAdded, UserLine, UserRights};
 use supervisor::client::ClientError;
@@ -81,13 +80,14 @@ impl Session {
                 Told::default().tell(events.chain(["the token is shown only once".to_owned()]).collect())?;
                 say(&format!("{token}\n"))?
             }
-            (_, dir) => self.print(&added, |added| {
-                let dir = dir.as_deref().unwrap_or(Path::new(".")).display();
+            (_, None) => self.print(&added, |added| render::committed(&added.committed))?,
+            (_, Some(dir)) => self.print(&added, |added| {
+                let dir = dir.display();
                 let next = format!("Give {dir}/ to the user; it contains a key. To use it:\n  export HACTL_CONFIG={dir}/hactl.toml\n");
                 render::committed(&added.committed) + &next
             })?,
         };
-        self.tell_end("its access ends", until).map(|_| ExitCode::SUCCESS)
+        self.tell_end("its access ends", until)
     }
 
     async fn write_context(&self, dir: &Path, own: &Issued) -> Result<(), Failure> {
