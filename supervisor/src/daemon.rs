@@ -18,7 +18,7 @@ use crate::tenants::Tenants;
 use crate::tls::{Credentials, TlsError};
 use crate::{notices, notify};
 use futures::future::{FutureExt, OptionFuture};
-use policies::View;
+use policies::{Millis, View};
 use raft_store::{BootstrapError, Flight, OpenError, Store, StoreEvent, Timing, Tls};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -224,7 +224,8 @@ async fn open_store(
         heartbeat: times.heartbeat,
         election_min: times.election_min,
         election_max: times.election_max,
-        ..Timing::default()
+        // A proposal has to survive an election.
+        propose_limit: Timing::default().propose_limit.max(Millis(2 * times.election_max.0)),
     };
     let tls = Tls {
         server: credentials.member_server().map_err(DaemonError::Tls)?,
