@@ -23,7 +23,7 @@ LIVENESS_SEEDS ?= 50
 COPIES_SEEDS ?= 200
 INSIDE_SEEDS ?= 30
 
-.PHONY: help demo bench build quick test real smoke programs tidy test-chaos test-planted test-released lab lab-demo lab-test lab-bench lab-soak lab-down tools fmt-check clippy unit fix fuzz fuzz-keep agent-static test-openstack
+.PHONY: help demo bench build quick test real smoke programs tidy test-chaos test-planted test-released lab lab-demo lab-test lab-bench lab-soak lab-inside lab-down tools fmt-check clippy unit fix fuzz fuzz-keep agent-static test-openstack
 
 help: ## List the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -79,6 +79,9 @@ lab-bench: tools build ## Measure failovers of real machines, to cold and to hot
 
 lab-soak: tools build ## Let a real machine's instance fail over again and again; no write may be lost or doubled (root; FAILOVERS=30)
 	@target/release/lab soak --failovers $(FAILOVERS)
+
+lab-inside: tools build ## Three real machines and a spare with the members inside the instances: hang, drain, power cut (root)
+	@target/release/lab inside
 
 lab-down: ## End the lab that is up
 	@target/release/lab down

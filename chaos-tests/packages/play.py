@@ -80,10 +80,11 @@ def all_members_are_up():
 
 def the_guide_leads_to_an_armed_cluster():
     guide = Path("docs/getting-started.md").read_text()
-    setup = guide.split("\n## Rehearse")[0]
+    # `lab inside` plays the other set-up, which needs volumes that move.
+    setup, inside = (section("getting-started.md", title) for title in ("Separate members", "Three servers and a spare"))
     print(f"to an armed cluster: {count(setup)} commands, {len(setup.split())} words; the whole page: {len(guide.split())} words")
     assert count("```console\nmembers# a && b \\\n --c\nsup-1# d | e; f\n```") == 9
-    assert count(setup) <= COMMANDS_MAX and len(guide.split()) <= WORDS_MAX and OLD_BMC in setup
+    assert max(count(setup), count(inside)) <= COMMANDS_MAX and len(guide.split()) <= WORDS_MAX and OLD_BMC in setup
     for name, bmc in bmcs.items():
         # A container has no firmware of its own.
         hosts[name].run("mount -t tmpfs none /sys/class; mkdir -p /sys/class/dmi/id\n"

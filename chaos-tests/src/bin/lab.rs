@@ -17,7 +17,7 @@ use std::process::ExitCode;
 #[command(
     version,
     after_help = "Examples:\n  lab up\n  lab demo\n  lab test hang thaw\n  lab test --all\n  \
-                  lab bench --runs 10\n  lab soak --failovers 30\n  lab down"
+                  lab bench --runs 10\n  lab soak --failovers 30\n  lab inside\n  lab down"
 )]
 struct Cli {
     /// Directory for everything; emptied at each start. Default: lab in cargo's target directory
@@ -54,6 +54,8 @@ enum Verb {
         #[arg(long, default_value_t = 30)]
         failovers: usize,
     },
+    /// Bring it up with the members inside three instances, let things go wrong, take it down
+    Inside,
     /// End the lab that is up
     Down,
 }
@@ -72,7 +74,16 @@ fn run(cli: &Cli) -> Result<()> {
     let home = Home::prepare(cli.dir.as_deref(), "lab", Bmcs::IpmiSim)?;
     let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
     runtime.block_on(command::until_stopped(matches!(cli.verb, Verb::Up), async {
-        let mut lab = Lab::build(&home, &|what| say(&format!("  {what}"))).await?;
+        let tell = |what: &str| say(&format!("  {what}"));
+        let mut lab = match cli.verb {
+            Verb::Inside => Lab::build_inside(&home, &tell).await?,
+            Verb::Up
+            | Verb::Demo
+            | Verb::Test { .. }
+            | Verb::Bench { .. }
+            | Verb::Soak { .. }
+            | Verb::Down => Lab::build(&home, &tell).await?,
+        };
         let done = match &cli.verb {
             Verb::Up => stay(&lab, &home).await,
             Verb::Demo => lab::demo(&mut lab, &say).await.map_err(Into::into),
@@ -82,6 +93,7 @@ fn run(cli: &Cli) -> Result<()> {
             }
             Verb::Bench { runs } => lab::bench(&lab, *runs, &say).await.map_err(Into::into),
             Verb::Soak { failovers } => lab::soak(&mut lab, *failovers, &say).await.map_err(Into::into),
+            Verb::Inside => lab::inside::test(&mut lab, &say).await.map_err(Into::into),
             Verb::Down => Ok(()),
         };
         lab.end().await?;

@@ -6,7 +6,7 @@
 use super::error::system;
 use super::ground::{BeforeRun, MEMBERS, Seat};
 use super::process::{Process, Starter, answer};
-use super::wait::{Look, until};
+use super::wait::{LOOK_EVERY, Look, until};
 use super::{DemoError, Home};
 use policies::{MemberId, causes};
 use serde::de::DeserializeOwned;
@@ -20,13 +20,28 @@ use supervisor::client::{Client, ClientError};
 use supervisor::config::Home as MemberHome;
 use supervisor::init::Context;
 
-/// How long a question looks for a member that can answer it. A new leader is there within 1.5 s.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a question to one certain member looks for it.
-const PATIENCE_WITH_ONE: Duration = Duration::from_secs(1);
+/// For members that are processes of this computer. A new leader is there within 1.5 s.
+const NATIVE: Pace = Pace {
+    look_every: LOOK_EVERY,
+    patience: Duration::from_secs(5),
+    patience_with_one: Duration::from_secs(1),
+};
 /// From the start of a member to its first answer, on a busy computer.
 const START_MAX: Duration = Duration::from_secs(20);
+
+/// How much can be asked of the members.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Pace {
+    /// Pause between two looks at them.
+    pub(crate) look_every: Duration,
+    /// How long a question looks for a member that can answer it.
+    pub(crate) patience: Duration,
+    /// How long a question to one certain member looks for it.
+    pub(crate) patience_with_one: Duration,
+}
+
 pub(crate) struct Cluster {
+    pub(super) pace: Pace,
     dir: PathBuf,
     supervisord: PathBuf,
     hactl: PathBuf,
@@ -48,20 +63,30 @@ impl Cluster {
         seats: BTreeMap<MemberId, Seat>,
         before_run: BeforeRun,
     ) -> Result<Cluster, DemoError> {
-        let supervisord = home.program("ha-supervisord");
-        make_directories(&supervisord, dir, &seats).await?;
+        make_directories(&home.program("ha-supervisord"), dir, &seats).await?;
         before_run(dir)?;
-        let context = MemberHome::new(dir.join("m1")).hactl();
-        let client = open(&context, PATIENCE)?;
-        let (dir, hactl, starter) = (dir.to_owned(), home.program("hactl"), starter.clone());
-        let (members, lives) = (BTreeMap::new(), BTreeMap::new());
-        let mut cluster =
-            Cluster { dir, supervisord, hactl, context, starter, seats, members, lives, client };
+        let mut cluster = Cluster::at(home, dir, starter, seats, NATIVE)?;
         for id in cluster.seats.keys().copied().collect::<Vec<_>>() {
             cluster.run(id).await?;
         }
         cluster.gather().await?;
         Ok(cluster)
+    }
+
+    /// The cluster whose operator's files are in `dir/m1`. Starts no member.
+    pub(crate) fn at(
+        home: &Home,
+        dir: &Path,
+        starter: &Starter,
+        seats: BTreeMap<MemberId, Seat>,
+        pace: Pace,
+    ) -> Result<Cluster, DemoError> {
+        let (supervisord, hactl) = (home.program("ha-supervisord"), home.program("hactl"));
+        let context = MemberHome::new(dir.join("m1")).hactl();
+        let client = open(&context, pace.patience)?;
+        let (dir, starter) = (dir.to_owned(), starter.clone());
+        let (members, lives) = (BTreeMap::new(), BTreeMap::new());
+        Ok(Cluster { pace, dir, supervisord, hactl, context, starter, seats, members, lives, client })
     }
 
     /// Starts the process of a member that does not run.
@@ -159,7 +184,7 @@ impl Cluster {
                 DemoError::Unexpected(format!("cannot write {}: {error}", path.display()))
             })?;
             std::fs::write(&path, text).map_err(system(format!("write {}", path.display())))?;
-            open(&path, PATIENCE_WITH_ONE).map(Arc::new)
+            open(&path, self.pace.patience_with_one).map(Arc::new)
         };
         self.seats.iter().map(open_one).collect()
     }

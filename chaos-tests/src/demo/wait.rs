@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 /// Pause between two looks. Lower costs processor time that the measured programs need; no result depends on it, for
 /// all times come from the programs themselves.
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(25);
 
 pub(crate) enum Look<T> {
     /// It is so.

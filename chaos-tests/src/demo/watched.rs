@@ -8,8 +8,8 @@ use super::cluster::Cluster;
 use super::error::system;
 use super::history::History;
 use super::process::Process;
-use super::wait::{Look, until};
-use policies::{Epoch, MemberId, NodeId, Plan, causes};
+use super::wait::{Look, until_every};
+use policies::{Epoch, Event, MemberId, NodeId, Plan, causes};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use supervisor::api::answers::{FailoverDetail, FailoverLine, InstanceDetail, NodeLine, Status};
@@ -66,6 +66,11 @@ impl Watched {
         self.history.subscribe().borrow().len()
     }
 
+    /// What has happened since `after` events.
+    pub(crate) fn since(&self, after: usize) -> Vec<Event> {
+        self.history.subscribe().borrow().iter().skip(after).cloned().collect()
+    }
+
     /// The log that knows most.
     pub(crate) fn log(&self) -> PathBuf {
         self.cluster.newest_log(MemberId(1))
@@ -78,7 +83,7 @@ impl Watched {
         what: &str,
         look: impl AsyncFnMut() -> Result<Look<T>, DemoError>,
     ) -> Result<T, DemoError> {
-        until(what, PATIENCE, &self.log(), look).await
+        until_every(self.cluster.pace.look_every, what, PATIENCE, &self.log(), look).await
     }
 
     pub(crate) async fn leader(&self) -> Result<MemberId, DemoError> {

@@ -15,9 +15,6 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 /// How long one question waits: an address that nobody has answers nothing at all.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
-/// Pause between the questions of who waits for an answer. Less than anything here takes; no question waits for the one before,
-/// for a lost SYN is sent again only after a second.
-const ASK_EVERY: Duration = Duration::from_millis(50);
 /// More than any answer of an instance.
 const ANSWER_BYTES_MAX: u64 = 4096;
 
@@ -30,13 +27,15 @@ pub(super) struct Served {
     pub(super) at: Wall,
 }
 
-/// Asks an instance again and again until the answer is as wished; `seen` is what came last.
+/// Asks an instance again and again until the answer is as wished; `seen` is what came last. No question waits for the one before,
+/// for a lost SYN is sent again only after a second.
 pub(super) async fn ask_until(
     instance: u8,
+    every: Duration,
     wished: impl Fn(&Served) -> bool,
     seen: &mut Result<Served, String>,
 ) -> Served {
-    let (mut asked, mut next) = (JoinSet::new(), interval(ASK_EVERY));
+    let (mut asked, mut next) = (JoinSet::new(), interval(every));
     next.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {

@@ -7,6 +7,10 @@ use super::{INSTANCES, MACHINES, VLAN_PARK, VLAN_TENANT, at};
 use crate::rack::description::MachineDescription;
 use std::fmt::Write;
 
+/// The kernel's check of its timer counts ticks while it spins, and panics on an emulated processor that is kept waiting
+/// meanwhile: hence `no_timer_check` (the kernel's kernel-parameters.txt).
+pub(super) const KERNEL_ARGS: &str = "console=ttyS0 quiet panic=0 no_timer_check";
+
 /// Where the boot service is; `{boot}` in its addresses.
 pub(super) fn first_script_url() -> String {
     format!("http://{}:{}/boot/start/pxe", at::member_infra(1), at::BOOT)
@@ -25,19 +29,22 @@ pub(super) fn inventory(machines: &[MachineDescription], ca: &str, token: &str) 
     text
 }
 
+/// Each member's boot service.
+pub(super) fn boot_services() -> Vec<String> {
+    (1..=3).map(|number| format!("http://{}:{}", at::member_infra(number), at::BOOT)).collect()
+}
+
 fn providers(ca: &str, token: &str) -> String {
-    let services: Vec<String> =
-        (1..=3).map(|number| format!("\"http://{}:{}\"", at::member_infra(number), at::BOOT)).collect();
     let mut text = format!(
         "[[provider]]\nname = \"switch\"\nkind = \"ovsdb\"\nurl = \"tcp://{}:{}\"\npark_vlan = {VLAN_PARK}\n\n\
          [[provider]]\nname = \"array\"\nkind = \"iscsi\"\nurl = \"https://{}:{}\"\nca = '''\n{ca}'''\n\
          token = \"{token}\"\n\n\
-         [[provider]]\nname = \"pxe\"\nkind = \"boot\"\nurls = [{}]\n",
+         [[provider]]\nname = \"pxe\"\nkind = \"boot\"\nurls = {:?}\n",
         at::SWITCH,
         at::OVSDB,
         at::STORAGE,
         at::HA_STORAGE,
-        services.join(", ")
+        boot_services()
     );
     text += &image("standby", "ha.standby");
     for number in 1..=INSTANCES {
@@ -54,15 +61,13 @@ fn providers(ca: &str, token: &str) -> String {
     text
 }
 
-/// What is booted: always the same system, which learns from its command line what it is. The kernel's check of its timer counts
-/// ticks while it spins, and panics on an emulated processor that is kept waiting meanwhile: hence `no_timer_check` (the
-/// kernel's kernel-parameters.txt).
+/// What is booted: always the same system, which learns from its command line what it is.
 fn image(name: &str, args: &str) -> String {
     let (kernel, base, lab, own) =
         (Files::url("vmlinuz"), Files::url("base.cpio"), Files::url("lab.cpio"), Files::url("{node}.cpio"));
     format!(
         "[provider.images.{name}.linux]\nkernel = \"{kernel}\"\ninitrd = [\"{base}\", \"{lab}\", \"{own}\"]\n\
-         args = \"console=ttyS0 quiet panic=0 no_timer_check {args}\"\n"
+         args = \"{KERNEL_ARGS} {args}\"\n"
     )
 }
 

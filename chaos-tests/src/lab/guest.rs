@@ -4,7 +4,7 @@
 //! commands that are the servers. What it never does: install anything.
 
 use super::fabric::Card;
-use super::{MACHINES, at, storage};
+use super::{Layout, MACHINES, at, storage};
 use crate::demo::DemoError;
 use crate::demo::error::system;
 use crate::demo::process::run;
@@ -60,18 +60,7 @@ impl Guest {
     /// # Errors
     /// If a program that it takes fails, or a file cannot be written.
     pub fn own_disk(&self, tree: &Path, agent: &Path, files: &[(&str, &str)]) -> Result<Vec<u8>, DemoError> {
-        let put = |from: &Path, to: &str| {
-            let to = tree.join(to.trim_start_matches('/'));
-            let parent = to.parent().unwrap_or(tree);
-            let copied = fs::create_dir_all(parent).and_then(|()| fs::copy(from, &to));
-            copied.map(drop).map_err(system(format!("copy {}", from.display())))
-        };
-        put(agent, "/bin/ha-agent")?;
-        // What debuggers need is most of it, and every byte is fetched and hashed by an emulated processor.
-        run(Command::new("strip").arg(tree.join("bin/ha-agent")), None)?;
-        for library in libraries(agent)? {
-            put(Path::new(&library), &library)?;
-        }
+        install(tree, agent, "ha-agent")?;
         for (path, text) in files {
             let to = tree.join(path.trim_start_matches('/'));
             let parent = to.parent().unwrap_or(tree);
@@ -84,6 +73,23 @@ impl Guest {
         run(pack.current_dir(tree), None)?;
         fs::read(&packed).map_err(system(format!("read {}", packed.display())))
     }
+}
+
+/// Puts a program into `bin` of a tree, with the libraries that it is linked with.
+pub(super) fn install(tree: &Path, program: &Path, name: &str) -> Result<(), DemoError> {
+    let put = |from: &Path, to: &str| {
+        let to = tree.join(to.trim_start_matches('/'));
+        let parent = to.parent().unwrap_or(tree);
+        let copied = fs::create_dir_all(parent).and_then(|()| fs::copy(from, &to));
+        copied.map(drop).map_err(system(format!("copy {}", from.display())))
+    };
+    put(program, &format!("/bin/{name}"))?;
+    // What debuggers need is most of it, and every byte is fetched and hashed by an emulated processor.
+    run(Command::new("strip").arg(tree.join("bin").join(name)), None)?;
+    for library in libraries(program)? {
+        put(Path::new(&library), &library)?;
+    }
+    Ok(())
 }
 
 fn libraries(program: &Path) -> Result<Vec<String>, DemoError> {
@@ -140,6 +146,7 @@ impl Files {
         agent: &Path,
         dir: &Path,
         first_script: String,
+        layout: Layout,
     ) -> Result<Files, DemoError> {
         let mut router = Router::new();
         let mut add = |name: &str, bytes: Vec<u8>| {
@@ -151,7 +158,7 @@ impl Files {
         }
         for (number, machine) in (1..=MACHINES).zip(machines) {
             let secret = format!("node-{number} {}\n", storage::chap_secret(number));
-            let files = [("/etc/ha-agent.toml", &*agent_config(machine)), ("/etc/chap", &*secret)];
+            let files = [("/etc/ha-agent.toml", &*agent_config(machine, layout)), ("/etc/chap", &*secret)];
             let disk = guest.own_disk(&dir.join(machine.name.as_str()), agent, &files)?;
             add(&format!("{}.cpio", machine.name), disk);
         }
@@ -178,18 +185,14 @@ impl Drop for Files {
     }
 }
 
-fn agent_config(machine: &MachineDescription) -> String {
-    let members: Vec<String> =
-        (1..=3).map(|number| format!("\"{}:7300\"", at::member_infra(number))).collect();
-    let services: Vec<String> =
-        (1..=3).map(|number| format!("\"http://{}:{}\"", at::member_infra(number), at::BOOT)).collect();
+fn agent_config(machine: &MachineDescription, layout: Layout) -> String {
+    let members: Vec<String> = (1..=3).map(|number| (layout.heartbeats)(number).to_string()).collect();
     format!(
-        "node = \"{}\"\nkey = \"{}\"\nepoch_file = \"/run/epoch\"\ninventory = false\nboot_services = [{}]\n\
+        "node = \"{}\"\nkey = \"{}\"\ninventory = false\n{}\
          [write_probe]\nfile = \"/run/written\"\nmode = \"age-of-file\"\n\
-         [[paths]]\nname = \"infra\"\nmembers = [{}]\n",
+         [[paths]]\nname = \"infra\"\nmembers = {members:?}\n",
         machine.name,
         machine.agent_key.0,
-        services.join(", "),
-        members.join(", ")
+        (layout.agent_keys)()
     )
 }

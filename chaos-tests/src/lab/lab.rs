@@ -3,17 +3,18 @@
 //! Why it exists: a trial reads as what happens. What it never does: wait for a fixed time without looking, or judge.
 
 use super::fabric::{Card, Fabric};
-use super::guest::{self, Files, Guest};
+use super::guest::Files;
+use super::hardware::Hardware;
 use super::storage::Storage;
-use super::{INSTANCES, MACHINES, VLAN_TENANT, at, documents};
+use super::{INSTANCES, Layout, MACHINES, at, documents, ledger};
 use crate::demo::cluster::Cluster;
 use crate::demo::error::system;
 use crate::demo::ground::Seat;
-use crate::demo::process::{Starter, answer, end_all};
+use crate::demo::process::{answer, end_all};
 use crate::demo::wait::Look;
 use crate::demo::watched::{Watched, told};
 use crate::demo::{DemoError, Home};
-use crate::rack::{Binaries, BmcKind, Description, Fault, MoodChange, Rack, RackSpec};
+use crate::rack::{Fault, MoodChange, Rack};
 use policies::{MemberId, NodeId, NodeState, causes};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -27,9 +28,20 @@ const END_MAX: Duration = Duration::from_secs(10);
 /// Counts of the new node that are awaited after the first: a second writer would be seen among them.
 pub(super) const COUNTS_AFTER_MIN: u64 = 20;
 
+/// The members are processes of this computer, and tell the machines what to start.
+const OUTSIDE: Layout = Layout {
+    instances: INSTANCES,
+    volume_bytes: ledger::VOLUME_BYTES,
+    agent_keys: || format!("epoch_file = \"/run/epoch\"\nboot_services = {:?}\n", documents::boot_services()),
+    heartbeats: |number| SocketAddr::from((at::member_infra(number), 7300)),
+    // Less than anything here takes.
+    ask_every: Duration::from_millis(50),
+};
+
 /// A lab that is up. Dropping it kills everything that it started.
 pub struct Lab {
     pub(super) dir: PathBuf,
+    pub(super) layout: Layout,
     pub(super) members: Watched,
     pub(super) rack: Rack,
     pub(super) fabric: Fabric,
@@ -43,53 +55,28 @@ impl Lab {
     /// # Errors
     /// [`DemoError`] with what did not come, or did not start.
     pub async fn build(home: &Home, tell: &dyn Fn(&str)) -> Result<Lab, DemoError> {
-        let ha_storage = home.program("ha-storage");
-        if !ha_storage.exists() {
-            return Err(DemoError::NotBuilt(ha_storage));
-        }
-        tell("the guests' system, from Debian's packages");
-        let target = home.dir().parent().unwrap_or(home.dir());
-        let guest = Guest::build(&target.join("guest"))?;
-        tell("Open vSwitch, tgt");
-        let starter = Starter::new(home.program("rack"))?;
-        let mut fabric = Fabric::start(&starter, &home.room("fabric")?).await?;
-        let storage = Storage::start(&starter, &home.room("storage")?, &ha_storage).await?;
+        let mut hardware = Hardware::build(home, OUTSIDE, tell).await?;
         tell("three members");
         let dir = home.room("members")?;
-        let cluster = Cluster::start(home, &dir, &starter, seats(), Box::new(serve_boot)).await?;
+        let cluster = Cluster::start(home, &dir, &hardware.starter, seats(), Box::new(serve_boot)).await?;
         let members = Watched::new(cluster)?;
-        tell("four machines with their BMCs");
-        let rack_dir = home.room("rack")?;
-        let description = describe(&rack_dir)?;
-        let machines = description.machines.clone();
-        let binaries = Binaries { rack: home.program("rack"), agent: None };
-        let rack = Rack::start(description, &rack_dir, binaries).await;
-        let rack = rack.map_err(|error| DemoError::Unexpected(causes(&error)))?;
-        let inventory = documents::inventory(&machines, &storage.ca, &storage.token);
+        let inventory =
+            documents::inventory(&hardware.machines, &hardware.storage.ca, &hardware.storage.token);
         introduce(&members, &home.dir().join("inventory.toml"), &inventory).await?;
-        let first_script = first_script(&members).await?;
-        let disks = home.room("disks")?;
-        let agent = home.program("ha-agent");
-        let files = Files::serve(&guest, &machines, &agent, &disks, first_script).await?;
-        fabric.serve_dhcp(&starter, &guest.busybox(), &Files::url("start")).await?;
-        let lab = Lab { dir: home.dir().to_owned(), members, rack, fabric, storage, _files: files };
         tell("web-1 on node-1, web-2 on node-2: they start from the network");
-        lab.begin().await?;
+        let files = hardware.start_instances(home, first_script(&members).await?).await?;
+        let lab = Lab::of(home, hardware, files, members);
+        for number in 1..=INSTANCES {
+            lab.served(number, |_| true).await?;
+        }
+        lab.await_health().await?;
+        lab.members.cluster.hactl(["arm", "--reason", "the lab is up"]).await?;
         Ok(lab)
     }
 
-    /// Places the instances, as somebody did by hand before there was a supervisor, and arms it once they are seen.
-    async fn begin(&self) -> Result<(), DemoError> {
-        for number in 1..=INSTANCES {
-            self.storage.give(number, number).await?;
-            self.fabric.open(&Card::Tenant.port(number), VLAN_TENANT).await?;
-            self.fault(number, Fault::PowerOn).await?;
-        }
-        for number in 1..=INSTANCES {
-            self.served(number, |_| true).await?;
-        }
-        self.await_health().await?;
-        self.members.cluster.hactl(["arm", "--reason", "the lab is up"]).await.map(drop)
+    pub(super) fn of(home: &Home, hardware: Hardware, files: Files, members: Watched) -> Lab {
+        let Hardware { layout, rack, fabric, storage, .. } = hardware;
+        Lab { dir: home.dir().to_owned(), layout, members, rack, fabric, storage, _files: files }
     }
 
     // --- what is done ---
@@ -160,7 +147,7 @@ impl Lab {
                 let is_off = |line: &&NodeLine| line.power.as_deref() == Some("off");
                 let spares = nodes.iter().filter(|line| line.state == NodeState::Spare).filter(is_off);
                 Ok(match spares.count() {
-                    spares if spares == usize::from(MACHINES - INSTANCES) => Look::There(()),
+                    spares if spares == usize::from(MACHINES - self.layout.instances) => Look::There(()),
                     _ => Look::NotYet(told(&nodes)),
                 })
             })
@@ -200,8 +187,7 @@ pub(super) fn number(node: &NodeId) -> Option<u8> {
 fn seats() -> std::collections::BTreeMap<MemberId, Seat> {
     let seat = |number: u8| {
         let oob = |port| SocketAddr::from((at::member_oob(number), port));
-        let heartbeat = SocketAddr::from((at::member_infra(number), 7300));
-        (MemberId(u64::from(number)), Seat::new(oob(7100), oob(7200), heartbeat))
+        (MemberId(u64::from(number)), Seat::new(oob(7100), oob(7200), (OUTSIDE.heartbeats)(number)))
     };
     (1..=3).map(seat).collect()
 }
@@ -216,29 +202,6 @@ fn serve_boot(members: &Path) -> Result<(), DemoError> {
         std::fs::write(&file, text.replacen("[member]\n", &listen, 1)).map_err(doing())?;
     }
     Ok(())
-}
-
-/// Machines with BMCs of OpenIPMI's, all off.
-fn describe(dir: &Path) -> Result<Description, DemoError> {
-    let policy = "quick".parse().map_err(DemoError::Name)?;
-    let spec = RackSpec {
-        machines: usize::from(MACHINES),
-        spares: usize::from(MACHINES),
-        address: at::SWITCH.into(),
-        bmc: BmcKind::IpmiSim,
-        suite: 3,
-        ..RackSpec::new(policy, vec![])
-    };
-    let mut description = Description::draw(&spec).map_err(DemoError::Description)?;
-    for (number, machine) in (1..=MACHINES).zip(&mut description.machines) {
-        machine.bmc = at::bmc(number);
-        machine.initiator = at::initiator(number);
-        machine.emulator = guest::emulator(number);
-        machine.serial = Some(at::serial(number));
-    }
-    // `ipmi_sim` finds the rack by its file.
-    description.write(dir).map_err(DemoError::Description)?;
-    Ok(description)
 }
 
 /// Tells the cluster what there is. The limits are those of a computer on which four machines are emulated, and a brake that

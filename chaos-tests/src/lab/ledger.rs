@@ -5,6 +5,7 @@
 //!
 //! `chaos-tests/lab/guest/lab/instance` writes it: sector 0 has the newest count, sector `1 + count % 8192` each count with
 //! the epoch of its writer. A late write of an old epoch stands between or over those of the new one, whatever it wrote.
+//! A writer that is told no epoch takes the one after the newest on its volume.
 
 use policies::Epoch;
 use std::fmt;
@@ -12,7 +13,7 @@ use std::fmt;
 const SECTOR: usize = 512;
 /// Counts that are kept.
 const KEPT: u64 = 8192;
-/// Length of a volume.
+/// What it has of a volume, from the start.
 pub(super) const VOLUME_BYTES: u64 = 16 << 20;
 
 /// One count.

@@ -10,12 +10,12 @@
 //! ```text
 //!   lo   10.77.0.0/24  out of band   members .11-.13, BMCs .101-.104, the switch's database .1
 //!   inf  10.78.0.0/24  VLAN 3        members .11-.13, machines .101-.104 (eth0), storage and files .1
-//!   ten  10.100.0.0/24 VLAN 100      instances .11, .12 (eth1), their client .1
+//!   ten  10.100.0.0/24 VLAN 100      instances from .11 (eth1), their client .1
 //!
-//! trial, bench, soak
-//!      └─ moving ─┬─ lab, seen ─┬─ fabric: namespace, Open vSwitch, DHCP
-//!                 │             ├─ storage: tgtd, ha-storage        guest: kernel, RAM disks, their server
-//!                 │             └─ demo::watched, rack              documents: what `hactl apply` is given (pure)
+//! trial, bench, soak, inside                                         inside_setup, inside_guide: members in the instances
+//!      └─ moving ─┬─ lab, seen ─┬─ hardware: fabric (namespace, Open vSwitch, DHCP), storage (tgtd, ha-storage), rack,
+//!                 │             │            guest (kernel, RAM disks, their server)
+//!                 │             └─ demo::watched                     documents: what `hactl apply` is given (pure)
 //!                 └─ client: HTTP to the instances                  ledger: what stands on a volume (pure)
 //! ```
 
@@ -24,6 +24,10 @@ mod client;
 mod documents;
 mod fabric;
 pub mod guest;
+mod hardware;
+pub mod inside;
+mod inside_guide;
+mod inside_setup;
 #[expect(clippy::module_inception, reason = "the thing itself, beside its parts")]
 mod lab;
 mod ledger;
@@ -40,7 +44,22 @@ pub use lab::Lab;
 pub use soak::soak;
 pub use trial::{Trial, demo, test};
 
-/// Machines, and how many of them carry an instance at first.
+/// What differs from one kind of lab to another, before there are members.
+#[derive(Clone, Copy)]
+struct Layout {
+    /// How many machines carry an instance at first.
+    instances: u8,
+    /// Length of a volume. The ledger is at its start.
+    volume_bytes: u64,
+    /// The agents' keys before the first table of their configuration.
+    agent_keys: fn() -> String,
+    /// Where the member of a number hears heartbeats.
+    heartbeats: fn(u8) -> std::net::SocketAddr,
+    /// Pause between the questions of a client that waits for an answer.
+    ask_every: std::time::Duration,
+}
+
+/// Machines, and how many of them carry an instance at first if the members are outside.
 const MACHINES: u8 = 4;
 const INSTANCES: u8 = 2;
 /// VLANs of the machines' own network, of the instances, and of closed ports.

@@ -17,6 +17,8 @@ pub(super) struct Moving {
     pub(super) instance: u8,
     pub(super) from: u8,
     pub(super) epoch: Epoch,
+    /// The epoch in which it counts: the cluster's, if it is told that.
+    writer: Epoch,
     pub(super) count: u64,
     began: Wall,
 }
@@ -52,30 +54,36 @@ impl Moving {
     pub(super) async fn begin(lab: &Lab, instance: u8) -> Result<Moving, DemoError> {
         let served = lab.served(instance, |_| true).await?;
         let (from, epoch) = lab.placed(instance).await?;
-        Ok(Moving { instance, from, epoch, count: served.count, began: now() })
+        Ok(Moving { instance, from, epoch, writer: served.epoch, count: served.count, began: now() })
     }
 
-    /// Waits until it serves again, elsewhere, and has gone on for a while; then looks at all that it left behind.
-    pub(super) async fn end(self, lab: &Lab) -> Result<Moved, DemoError> {
-        let first = lab.served(self.instance, |served| served.epoch > self.epoch).await?;
+    /// Waits until it serves again and has gone on for a while; then looks at its volume. Returns its first answer.
+    pub(super) async fn counts_on(&self, lab: &Lab) -> Result<Served, DemoError> {
+        let first = lab.served(self.instance, |served| served.epoch > self.writer).await?;
         let enough = first.count + COUNTS_AFTER_MIN;
         lab.served(self.instance, |served| served.count >= enough).await?;
         lab.members.calm().await?;
-        let (to, epoch) = lab.placed(self.instance).await?;
         let mut wrong = ledger::faults(&lab.ledger(self.instance)?);
         if first.count < self.count {
             wrong.push(format!("it had counted to {}, and serves {}", self.count, first.count));
         }
-        if to == self.from || epoch <= self.epoch {
-            wrong.push(format!(
-                "it is on node-{to} in {epoch}, and was on node-{} in {}",
-                self.from, self.epoch
-            ));
-        }
-        let Moving { instance, from, began, .. } = self;
         match wrong.as_slice() {
-            [] => Ok(Moved { instance, from, to, began, first }),
+            [] => Ok(first),
             wrong => Err(DemoError::Unexpected(wrong.join("; "))),
+        }
+    }
+
+    /// The same, and it must be elsewhere.
+    pub(super) async fn end(self, lab: &Lab) -> Result<Moved, DemoError> {
+        let first = self.counts_on(lab).await?;
+        let (to, epoch) = lab.placed(self.instance).await?;
+        let Moving { instance, from, began, .. } = self;
+        match to != from && epoch > self.epoch {
+            true => Ok(Moved { instance, from, to, began, first }),
+            false => Err(DemoError::Unexpected(format!(
+                "it is on node-{to} in {epoch}, and was on node-{from} in {}",
+                self.epoch
+            ))),
         }
     }
 }

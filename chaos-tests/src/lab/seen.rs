@@ -2,7 +2,6 @@
 //!
 //! Why it exists: trials, benches and soaks look at the same things. What it never does: change anything.
 
-use super::INSTANCES;
 use super::client::{Served, ask_until};
 use super::lab::{Lab, node, number};
 use super::ledger::{self, Entry};
@@ -64,7 +63,7 @@ impl Lab {
         wished: impl Fn(&Served) -> bool,
     ) -> Result<Served, DemoError> {
         let mut seen = Err("nothing".to_owned());
-        match timeout(PATIENCE, ask_until(instance, wished, &mut seen)).await {
+        match timeout(PATIENCE, ask_until(instance, self.layout.ask_every, wished, &mut seen)).await {
             Ok(served) => Ok(served),
             Err(_) => {
                 let (what, log) = (format!("web-{instance} to serve"), self.members.log());
@@ -76,7 +75,7 @@ impl Lab {
 
     pub(super) async fn await_health(&self) -> Result<(), DemoError> {
         self.members
-            .look("both instances to be healthy", async || {
+            .look("all instances to be healthy", async || {
                 let nodes = match self.members.nodes().await {
                     Ok(nodes) => nodes,
                     Err(error) => return Ok(Look::NotYet(causes(&error))),
@@ -84,7 +83,7 @@ impl Lab {
                 let healthy = nodes.iter().filter(|line| {
                     matches!(line.state, NodeState::Active { .. }) && line.verdict == Verdict::Healthy
                 });
-                Ok(match healthy.count() == usize::from(INSTANCES) {
+                Ok(match healthy.count() == usize::from(self.layout.instances) {
                     true => Look::There(()),
                     false => Look::NotYet(told(&nodes)),
                 })

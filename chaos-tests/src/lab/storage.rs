@@ -3,14 +3,14 @@
 //! Why it exists: a volume that a real initiator writes to, and that can be taken from it.
 //! What it never does: keep the volumes' contents anywhere but in its directory.
 
-use super::{INSTANCES, MACHINES, at, ledger};
+use super::{Layout, MACHINES, at, ledger};
 use crate::demo::DemoError;
 use crate::demo::error::system;
 use crate::demo::process::{Around, Process, Starter, answer};
 use crate::demo::wait::{Look, until};
 use policies::causes;
 use std::fs;
-use std::io::Write;
+use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -33,13 +33,14 @@ impl Storage {
         starter: &Starter,
         dir: &Path,
         ha_storage: &Path,
+        layout: Layout,
     ) -> Result<Storage, DemoError> {
         let (key, certificate) = (dir.join("key.pem"), dir.join("cert.pem"));
         make_certificate(&key, &certificate).await?;
         let token = secret();
-        for number in 1..=INSTANCES {
+        for number in 1..=layout.instances {
             let file = volume_file(dir, number);
-            let made = fs::File::create(&file).and_then(|made| made.set_len(ledger::VOLUME_BYTES));
+            let made = fs::File::create(&file).and_then(|made| made.set_len(layout.volume_bytes));
             made.map_err(system(format!("make {}", file.display())))?;
         }
         for number in 1..=MACHINES {
@@ -47,7 +48,7 @@ impl Storage {
         }
         write_secret(&dir.join("token"), &token)?;
         let config = dir.join("ha-storage.toml");
-        write_secret(&config, &configuration(dir))?;
+        write_secret(&config, &configuration(dir, layout.instances))?;
 
         let socket = dir.join("tgt");
         let environment = vec![("TGT_IPC_SOCKET".to_owned(), socket.to_string_lossy().into_owned())];
@@ -91,10 +92,16 @@ impl Storage {
         answer(Path::new("curl"), words, &[]).await
     }
 
-    /// What stands on a volume.
+    /// The file that is a volume.
+    pub(super) fn file(&self, instance: u8) -> PathBuf {
+        volume_file(&self.dir, instance)
+    }
+
+    /// What stands in the ledger's part of a volume.
     pub(super) fn read(&self, instance: u8) -> Result<Vec<u8>, DemoError> {
-        let file = volume_file(&self.dir, instance);
-        fs::read(&file).map_err(system(format!("read {}", file.display())))
+        let (file, mut bytes) = (self.file(instance), vec![]);
+        let read = fs::File::open(&file).and_then(|it| it.take(ledger::VOLUME_BYTES).read_to_end(&mut bytes));
+        read.map(|_| bytes).map_err(system(format!("read {}", file.display())))
     }
 
     pub(super) fn check(&mut self) -> Result<(), DemoError> {
@@ -120,7 +127,7 @@ fn secret() -> String {
     crate::rack::hex(&rand::random::<[u8; 16]>())
 }
 
-fn configuration(dir: &Path) -> String {
+fn configuration(dir: &Path, instances: u8) -> String {
     let at = dir.display();
     let mut text = format!(
         "listen = \"{}:{}\"\ncertificate = \"{at}/cert.pem\"\nkey = \"{at}/key.pem\"\n\
@@ -128,7 +135,7 @@ fn configuration(dir: &Path) -> String {
         at::STORAGE,
         at::HA_STORAGE
     );
-    for number in 1..=INSTANCES {
+    for number in 1..=instances {
         let (target, backing) = (at::target(number), volume_file(dir, number));
         text += &format!(
             "[[volume]]\nname = \"vol-{number}\"\ntarget = \"{target}\"\nbacking = \"{}\"\n",
@@ -155,7 +162,7 @@ async fn make_certificate(key: &Path, certificate: &Path) -> Result<(), DemoErro
     answer(Path::new("openssl"), words.into_iter().chain(own).chain(rest), &[]).await.map(drop)
 }
 
-fn write_secret(path: &Path, text: &str) -> Result<(), DemoError> {
+pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), DemoError> {
     let opened = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
     opened
         .and_then(|mut file| file.write_all(text.as_bytes()))

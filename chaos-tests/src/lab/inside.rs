@@ -1,0 +1,121 @@
+//! What can go wrong when the members run inside the instances, and what must come of it.
+//!
+//! Why it exists: `make lab-inside`. What it never does: help a member; it asks clients, volumes and the API.
+//!
+//! Member N runs in `web-N`. Each trial ends with three voters, and with no failover but the one that it is about.
+
+use super::MACHINES;
+use super::lab::{Lab, node};
+use super::moving::Moving;
+use super::phases::seconds;
+use crate::clock::now;
+use crate::demo::DemoError;
+use crate::demo::tally::Tally;
+use crate::demo::wait::Look;
+use crate::rack::Fault;
+use policies::{Event, causes};
+use supervisor::api::answers::{MemberLine, Status};
+
+/// Runs all trials in a lab of [`Lab::build_inside`], a line for each.
+///
+/// # Errors
+/// [`DemoError::DidNotHold`] if one of them did not hold; the lab itself stops the rest.
+pub async fn test(lab: &mut Lab, tell: &dyn Fn(&str)) -> Result<(), DemoError> {
+    let mut tally = Tally::new(tell);
+    tally.run("leader-hangs", leader_hangs(lab)).await;
+    lab.repair().await?;
+    tally.run("leader-drained", leader_drained(lab)).await;
+    lab.repair().await?;
+    tally.run("power-cut", power_cut(lab)).await;
+    lab.check()?;
+    tally.end(&lab.dir)
+}
+
+/// The other two elect a leader and move the instance; its member comes back with it.
+async fn leader_hangs(lab: &Lab) -> Result<String, DemoError> {
+    let (leader, failovers) = (whole(lab).await?, lab.members.failovers().await?.len());
+    let moving = Moving::begin(lab, leader).await?;
+    lab.fault(moving.from, Fault::Hang).await?;
+    let moved = moving.end(lab).await?;
+    let next = whole(lab).await?;
+    expect_failovers(lab, failovers + 1).await?;
+    Ok(format!("{moved}; three voters, led by member {next}"))
+}
+
+/// Another member leads before the failover begins.
+async fn leader_drained(lab: &Lab) -> Result<String, DemoError> {
+    let (leader, failovers) = (whole(lab).await?, lab.members.failovers().await?.len());
+    let moving = Moving::begin(lab, leader).await?;
+    let (name, events) = (node(moving.from)?.to_string(), lab.members.events());
+    // With force, because it takes the only spare.
+    let drain = ["node", "drain", &name, "--force", "--reason", "a trial", "--yes", &name, "--timeout", "1m"];
+    lab.members.cluster.hactl(drain).await?;
+    let moved = moving.end(lab).await?;
+    whole(lab).await?;
+    expect_failovers(lab, failovers + 1).await?;
+    let failover = format!("failover/{}", lab.members.newest_failover(&format!("web-{leader}")).await?.id);
+    let events = lab.members.since(events);
+    let began = events.iter().filter(|event| event.about.contains(&failover)).map(|event| event.index).min();
+    let is_before = |event: &&Event| event.code == "leader_elected" && Some(event.index) < began;
+    let heir = events.iter().filter(is_before).max_by_key(|event| event.index);
+    match heir.and_then(|event| event.values.get("member")?.as_u64()) {
+        Some(heir) if heir != u64::from(leader) => {
+            Ok(format!("member {leader} handed over to member {heir} first; {moved}"))
+        }
+        Some(_) | None => {
+            let texts: Vec<&str> = events.iter().map(|event| event.text.as_str()).collect();
+            Err(DemoError::Unexpected(format!("member {leader} did not hand over first: {texts:#?}")))
+        }
+    }
+}
+
+/// All machines and BMCs lose their supply. Then somebody presses the buttons of those that ran.
+async fn power_cut(lab: &Lab) -> Result<String, DemoError> {
+    whole(lab).await?;
+    let failovers = lab.members.failovers().await?.len();
+    let all = [Moving::begin(lab, 1).await?, Moving::begin(lab, 2).await?, Moving::begin(lab, 3).await?];
+    for fault in [Fault::PowerLoss, Fault::Heal] {
+        for machine in 1..=MACHINES {
+            lab.fault(machine, fault.clone()).await?;
+        }
+    }
+    let began = now();
+    for moving in &all {
+        lab.fault(moving.from, Fault::PowerOn).await?;
+    }
+    let leader = whole(lab).await?;
+    let took = seconds(now().since(began));
+    let [first, second, third] = all.each_ref().map(|moving| moving.counts_on(lab));
+    tokio::try_join!(first, second, third)?;
+    lab.await_health().await?;
+    expect_failovers(lab, failovers).await?;
+    Ok(format!("three voters after {took} s, led by member {leader}; all count on, nobody was fenced"))
+}
+
+/// Waits until an armed leader hears three voters that judge. Returns the leader's number.
+async fn whole(lab: &Lab) -> Result<u8, DemoError> {
+    lab.members
+        .look("three voters", async || {
+            let status = match lab.members.cluster.get::<Status>("query the status", "/v1/status").await {
+                Ok(status) => status,
+                Err(error) => return Ok(Look::NotYet(causes(&error))),
+            };
+            let Status { members, answered_by, not_acting, armed, .. } = status;
+            let judges =
+                |line: &&MemberLine| line.voter && line.is_heard_by(answered_by) && line.doubt.is_none();
+            let is_whole = members.iter().filter(judges).count() == 3 && not_acting.is_none() && armed.armed;
+            Ok(match u8::try_from(answered_by.0) {
+                Ok(leader) if is_whole => Look::There(leader),
+                Ok(_) | Err(_) => Look::NotYet(format!("{armed:?}, {not_acting:?}, {members:?}")),
+            })
+        })
+        .await
+}
+
+/// Every fence is part of a failover.
+async fn expect_failovers(lab: &Lab, expected: usize) -> Result<(), DemoError> {
+    match lab.members.failovers().await? {
+        lines if lines.len() == expected => Ok(()),
+        lines => Err(DemoError::Unexpected(format!("expected {expected} failovers in all: {lines:#?}"))),
+    }
+}
