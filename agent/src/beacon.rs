@@ -9,9 +9,10 @@ use crate::config::{ASK_EVERY, Config, PathConfig};
 use crate::hardware;
 use crate::inventory::{self, Inventory, NotSent};
 use crate::learner::Learner;
+use crate::mark::Witness;
 use crate::roster::ROSTER_BYTES_MAX;
 use crate::watched::Watched;
-use crate::wire::{BEAT_BYTES, Beat, NodeTag, encode};
+use crate::wire::{Beat, NodeTag, encode};
 use nix::time::{ClockId, clock_gettime};
 use std::fmt;
 use std::io;
@@ -22,6 +23,8 @@ use vocabulary::{BootId, Capabilities, Heartbeat, LastGasp, MemberId, Mono};
 /// Datagrams read from one path at once: what members can have answered between two heartbeats, many times over, so that
 /// somebody who floods the port has to be quick. More: a flood holds up the next heartbeat.
 const ANSWERS_AT_ONCE_MAX: usize = 1024;
+/// Marks handed back for each heartbeat: four for each of 16 members. More: a recording with a false sender makes the agent flood it.
+const ECHOES_AT_ONCE_MAX: usize = 64;
 
 #[derive(Debug)]
 pub struct Beacon {
@@ -34,6 +37,7 @@ pub struct Beacon {
     asking: Option<u64>,
     paths: Vec<Way>,
     learner: Option<Learner>,
+    witness: Witness,
 }
 
 #[derive(Debug)]
@@ -95,6 +99,7 @@ impl Beacon {
             asking: config.watchdog.map(|_| 0),
             paths: config.paths.into_iter().map(way).collect(),
             learner,
+            witness: Witness::default(),
         })
     }
 
@@ -124,34 +129,36 @@ impl Beacon {
         (rest == 0).then_some(place)
     }
 
-    /// The members that have answered since the last time, and when the heartbeats that they answered were sent. What is
-    /// no answer to this life of the node is left out.
+    /// Reads all that members have sent, and hands their earlier marks back. Returns the members that have answered since the last
+    /// time, and when the heartbeats that they answered were sent. What is no answer to this life of the node is left out.
     pub fn hear(&mut self) -> Vec<(MemberId, Mono)> {
-        let mut heard = vec![];
-        let mut buffer = [0; BEAT_BYTES + 1];
-        for socket in self.paths.iter().filter_map(|way| way.socket.as_ref()) {
-            for _ in 0..ANSWERS_AT_ONCE_MAX {
-                // Nothing is left, or the path is broken; sending will tell.
-                let Ok(length) = socket.recv(&mut buffer) else { break };
-                let answer = buffer.get(..length).and_then(|datagram| answer::verify(datagram, &self.key));
-                heard.extend(answer.filter(|answer| {
-                    (answer.node, answer.boot) == (self.node, self.boot) && answer.sequence <= self.sequence
-                }));
-            }
-        }
-        heard.into_iter().map(|answer| (answer.member, mono(answer.sequence))).collect()
-    }
-
-    /// Reads the members' lists of themselves, and sends to new ones from then on. Gives a line for the log if there is news.
-    pub fn learn(&mut self) -> Option<String> {
-        let learner = self.learner.as_mut()?;
+        let (mut heard, mut echoes_left) = (vec![], ECHOES_AT_ONCE_MAX);
         let mut buffer = [0; ROSTER_BYTES_MAX + 1];
         for socket in self.paths.iter().filter_map(|way| way.socket.as_ref()) {
             for _ in 0..ANSWERS_AT_ONCE_MAX {
-                let Ok(length) = socket.recv(&mut buffer) else { break };
-                learner.hear(buffer.get(..length)?);
+                // Nothing is left, or the path is broken; sending will tell.
+                let Ok((length, from)) = socket.recv_from(&mut buffer) else { break };
+                let datagram = buffer.get(..length).unwrap_or_default();
+                if let Some(answer) = answer::verify(datagram, &self.key) {
+                    heard.push(answer);
+                } else if let Some(echoes) = self.witness.hear(datagram, &self.key) {
+                    for echo in echoes.iter().take(echoes_left) {
+                        echoes_left -= 1;
+                        // The member's next mark gets it again.
+                        socket.send_to(echo, from).ok();
+                    }
+                } else if let Some(learner) = &mut self.learner {
+                    learner.hear(datagram);
+                }
             }
         }
+        heard.retain(|it| (it.node, it.boot) == (self.node, self.boot) && it.sequence <= self.sequence);
+        heard.into_iter().map(|answer| (answer.member, mono(answer.sequence))).collect()
+    }
+
+    /// Sends to the new members that [`Beacon::hear`] was told of from now on. Gives a line for the log if there is news.
+    pub fn learn(&mut self) -> Option<String> {
+        let learner = self.learner.as_mut()?;
         let line = learner.step()?;
         for (way, members) in self.paths.iter_mut().zip(learner.members()) {
             (way.send_fails, way.config.members) = (vec![false; members.len()], members);
@@ -250,7 +257,8 @@ fn boottime_ns() -> u64 {
 mod tests {
     use super::*;
     use crate::answer::Answer;
-    use crate::wire::verify;
+    use crate::mark::Mark;
+    use crate::wire::{BEAT_BYTES, verify};
 
     fn key() -> crate::key::Key {
         crate::key::Key::new([0xab; 32])
@@ -315,6 +323,24 @@ mod tests {
         let sent = Mono(beat.sequence / 1_000_000);
         assert_eq!(beacon.hear(), [(MemberId(1), sent), (MemberId(2), Mono(7))]);
         assert!(sent <= now());
+    }
+
+    #[test]
+    fn an_earlier_mark_is_handed_back_with_and_without_a_watchdog() {
+        for section in ["", "[watchdog]"] {
+            let member = UdpSocket::bind("127.0.0.1:0").unwrap();
+            let mut beacon = beacon(&member, section);
+            beacon.send(None);
+            let [(_, from), _] = [next(&member), next(&member)];
+            let marks = [1, 2].map(|run| Mark { member: MemberId(1), run, step: 1 }.encode(&key(), &key()));
+            for mark in marks {
+                member.send_to(&mark, from).unwrap();
+            }
+            assert!(beacon.hear().is_empty());
+            let mut echo = [0; BEAT_BYTES];
+            member.recv(&mut echo).unwrap();
+            assert_eq!(echo, marks[0]);
+        }
     }
 
     #[test]

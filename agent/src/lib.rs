@@ -4,7 +4,7 @@
 //! configuration ([`config`]), its watched files ([`watched`]), its sending half ([`beacon`]), what it sees of its node
 //! ([`hardware`]), and how it tells that ([`inventory`]); when it feeds the node's watchdogs ([`watchdog`]); how a hot spare
 //! waits ([`standby`]) and goes on into an instance's kernel ([`kexec`]). The supervisor's ingest uses the wire formats and
-//! the key. [`ask`] reads the arguments of the agent's process.
+//! the key. [`mark`] keeps the members' marks of their progress. [`ask`] reads the arguments of the agent's process.
 //! Why it exists: a node that says every 250 ms that it lives, which life it is and that its disk still takes writes
 //! is judged dead sooner and wrongly less often than one that is only asked from outside.
 //! What it never does: it obeys no datagram but the members' list of themselves ([`roster`]),
@@ -22,6 +22,7 @@ pub mod kept;
 pub mod kexec;
 pub mod key;
 mod learner;
+pub mod mark;
 pub mod roster;
 pub mod standby;
 pub mod watchdog;

@@ -197,8 +197,9 @@ fn beat_until_event(
         for notice in beacon.send(None) {
             say(format_args!("{notice}"));
         }
+        let answers = beacon.hear();
         if let Some(watchdog) = watchdog {
-            beacon.hear().into_iter().for_each(|(member, sent)| watchdog.heard(member, sent));
+            answers.into_iter().for_each(|(member, sent)| watchdog.heard(member, sent));
         }
         if let Some(line) = beacon.learn() {
             say(format_args!("{line}"));

@@ -1,7 +1,7 @@
 //! What members tell each other about themselves in every handshake, and what a member keeps to check it. No I/O.
 //!
 //! A store cannot know by itself that it was rolled back. So each member hands out *marks* of its own progress, each on its
-//! disk first, and the others hand the newest one back. A mark that its disk does not know proves that the disk is an old
+//! disk first, and the other members and the nodes hand them back. A mark that its disk does not know proves that the disk is an old
 //! copy. A crash, a torn write or a delay cannot cause that: a mark always comes from the member's own durable past.
 
 use crate::types::LogId;
@@ -11,12 +11,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Starts that a member remembers. A mark of an older one is believed.
 const RUNS_KEPT_MAX: usize = 100;
 
+/// A point in one member's progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mark {
+pub struct Mark {
     /// Drawn at each start of the process.
-    pub(crate) run: u64,
+    pub run: u64,
     /// Grows at each start, and when the log or the vote has changed.
-    pub(crate) step: u64,
+    pub step: u64,
 }
 
 /// The record on disk.
@@ -29,15 +30,29 @@ pub(crate) struct Past {
     /// The newest mark of each other member.
     pub(crate) seen: BTreeMap<u64, Mark>,
     pub(crate) old_copy: bool,
-    /// It was found to be an old copy only after it had joined a new leadership.
+    /// It was found to be an old copy only after it had joined a new leadership, or [`Past::is_unexplained`].
     pub(crate) found_late: bool,
     /// When the store's file was created, in nanoseconds since 1970; a copy has another time.
     pub(crate) born: Option<u64>,
     /// The file is a copy, and no member with an original has confirmed that it is current.
     pub(crate) copied: bool,
+    /// The newest mark that it was ever found to lack.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lost: Option<Mark>,
+    /// A node handed that mark back, not a member.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lost_by_node: bool,
+    /// Confirmed changes may be lost, and the log does not say so yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) doubts: bool,
 }
 
 impl Past {
+    /// A past that believes every mark up to this step, and goes on above it.
+    pub(crate) fn after(step: u64) -> Past {
+        Past { forgotten_upto: step, ..Past::default() }
+    }
+
     pub(crate) fn mark(&self) -> Mark {
         self.runs.last().copied().unwrap_or_default()
     }
@@ -48,17 +63,29 @@ impl Past {
     }
 
     pub(crate) fn advance(&mut self, run: u64) {
-        let step = self.runs.iter().map(|it| it.step).max().unwrap_or(0).saturating_add(1);
+        let step = self.runs.iter().map(|it| it.step).fold(self.forgotten_upto, u64::max).saturating_add(1);
         self.keep(Mark { run, step });
     }
 
     /// Takes over a mark of the lost past, so that it is found only once.
-    pub(crate) fn own_up(&mut self, lost: Mark, run: u64) {
+    pub(crate) fn own_up(&mut self, lost: Mark, by_node: bool, run: u64) {
         self.old_copy = true;
+        if self.lost.is_none_or(|known| known.step < lost.step) {
+            (self.lost, self.lost_by_node) = (Some(lost), by_node);
+        }
         if !self.covers(lost) {
             self.keep(lost);
         }
         self.advance(run);
+    }
+
+    /// True if a node saw more of the lost past than any member, and some member has started since: that one may be an old copy too,
+    /// of which nobody has a mark. `handed`: what the members first handed back.
+    pub(crate) fn is_unexplained(&self, handed: &[Mark], witnesses: &BTreeMap<u64, Witness>) -> bool {
+        let Some(lost) = self.lost.filter(|_| self.lost_by_node) else { return false };
+        let is_later = |run: u64| self.runs.iter().any(|it| it.run == run && it.step > lost.step);
+        !handed.iter().any(|it| it.run == lost.run && it.step >= lost.step)
+            && witnesses.values().any(|it| it.first_met.is_none_or(is_later))
     }
 
     fn keep(&mut self, mark: Mark) {
@@ -100,6 +127,8 @@ pub(crate) struct Witness {
     pub(crate) term: u64,
     pub(crate) last: Option<LogId>,
     pub(crate) voters: BTreeSet<u64>,
+    /// The first run of the old copy's member that this process has met.
+    pub(crate) first_met: Option<u64>,
 }
 
 /// An upper bound of all that an old copy can have voted for or acknowledged; `None` until every other voter has answered.
@@ -125,7 +154,7 @@ mod tests {
         }
         (10..20).for_each(|run| copy.advance(run));
         assert!(marks.iter().all(|mark| past.covers(*mark) && !copy.covers(*mark)));
-        copy.own_up(past.mark(), 19);
+        copy.own_up(past.mark(), false, 19);
         assert!(copy.old_copy && copy.covers(past.mark()) && copy.mark().run == 19);
     }
 
@@ -139,11 +168,33 @@ mod tests {
     }
 
     #[test]
+    fn a_recovered_member_believes_all_earlier_marks_and_no_later_one() {
+        let copy = Past::after(1000);
+        let mut past = copy.clone();
+        past.advance(2);
+        assert!(past.covers(Mark { run: 1, step: 999 }) && !copy.covers(past.mark()));
+    }
+
+    #[test]
+    fn what_only_a_node_saw_is_unexplained_unless_the_other_members_have_run_all_along() {
+        let (mut past, lost) = (Past::default(), Mark { run: 1, step: 9 });
+        past.own_up(lost, true, 2);
+        let met =
+            |first_met| BTreeMap::from([(2, Witness { term: 1, last: None, voters: [].into(), first_met })]);
+        assert!(
+            past.is_unexplained(&[Mark { step: 8, ..lost }], &met(None))
+                && past.is_unexplained(&[], &met(Some(2)))
+        );
+        assert!(!past.is_unexplained(&[lost], &met(None)) && !past.is_unexplained(&[], &met(Some(1))));
+    }
+
+    #[test]
     fn the_voters_of_the_newest_log_must_all_answer() {
         let witness = |term, index, voters: &[u64]| Witness {
             term,
             last: Some(LogId { term: 1, member: 1, index }),
             voters: voters.iter().copied().collect(),
+            first_met: None,
         };
         let mut heard = BTreeMap::from([(1, witness(2, 9, &[1, 2, 3, 4])), (2, witness(5, 7, &[1, 2, 3]))]);
         assert_eq!(bound(3, &heard), None);

@@ -56,6 +56,8 @@ pub struct Timing {
     pub election_max: Millis,
     /// After this long a proposal or barrier returns "outcome unknown".
     pub propose_limit: Millis,
+    /// After a restart the member is part of no quorum for this long, so that nodes can hand its marks back first.
+    pub hearing: Millis,
 }
 
 impl Default for Timing {
@@ -65,6 +67,7 @@ impl Default for Timing {
             election_min: Millis(250),
             election_max: Millis(450),
             propose_limit: Millis(3000),
+            hearing: Millis(0),
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A greeting is a handshake and nothing else. An idle member greets every 10 s and writes nothing.
 
-use crate::card::bound;
+use crate::card::{Mark, bound};
 use crate::frame::Purpose;
 use crate::link;
 use crate::peers::Peers;
@@ -21,8 +21,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How often progress is marked. A rollback by less than this can go unnoticed. Lower: more fsyncs and handshakes.
+/// How often progress is marked for the other members. Lower: more fsyncs and handshakes.
 const MARK_EVERY: Duration = Duration::from_secs(1);
+/// The least pause between two marks for the nodes. A rollback by less than this and a heartbeat can go unnoticed. Lower: more
+/// fsyncs while the log grows, and steps could outrun those that `survivor.rs` skips.
+const PROMPT_MARK_PAUSE: Duration = Duration::from_millis(200);
 /// Without news. Bounds the age of what is known about another member's clock.
 const GREET_EVERY: Duration = Duration::from_secs(10);
 /// The least pause between two rounds, whoever asks for one.
@@ -43,6 +46,7 @@ async fn keep_up(raft: &Raft<Types>, peers: &Peers) -> Result<(), Unfit> {
     let mut greetings = JoinSet::new();
     loop {
         let metrics = raft.metrics().borrow().clone();
+        standing.go_on_alone();
         let fit = standing.may_lead();
         if fit.is_err() != abstains {
             peers.keep(|_| abstains);
@@ -92,8 +96,10 @@ async fn come_back(raft: &Raft<Types>, standing: &Standing) -> Result<(), Unfit>
     let stage = standing.known().stage.clone();
     let next = match &stage {
         Stage::Sound => return Ok(()),
+        Stage::Asking(_) if standing.is_hearing() => return Ok(()),
         Stage::Asking(witnesses) => {
             let Some((term, last)) = bound(standing.me, witnesses) else { return Ok(()) };
+            standing.weigh(witnesses).await?;
             // A vote for nobody, in a new term: none is given twice, and a leader that still counts lost entries is deposed.
             let vote = Vote { term: term.saturating_add(1), member: 0, committed: false };
             let request = VoteRequest::new(vote.into(), standing.disk.bounds()?.last.map(Into::into));
@@ -127,6 +133,51 @@ impl Store {
         if let Err(error) = standing.record(|past| past.advance(standing.run)).await {
             tracing::warn!(error = &error as &dyn std::error::Error, "cannot record this member's progress");
         }
+    }
+
+    /// Marks each change of the log at once, or after a short pause. Runs until the store is gone.
+    pub async fn mark_promptly(&self) {
+        let mut metrics = self.inner.raft.metrics();
+        let mut marked = None;
+        loop {
+            let position = {
+                let now = metrics.borrow_and_update();
+                Some((now.last_log_index, now.last_applied))
+            };
+            if std::mem::replace(&mut marked, position) != position {
+                self.mark().await;
+                self.standing().news.send_replace(());
+                sleep(PROMPT_MARK_PAUSE).await;
+            } else if metrics.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// The newest mark of this process that is on disk. [`Store::news`] tells of another.
+    pub fn own_mark(&self) -> Option<Mark> {
+        Some(self.standing().known().past.mark()).filter(|mark| mark.run == self.standing().run)
+    }
+
+    /// Checks a mark that a node hands back. The caller must have proven that this member made it.
+    pub async fn handed_back(&self, mark: Mark) {
+        if let Err(error) = self.standing().check_echo(mark).await {
+            tracing::warn!(
+                error = &error as &dyn std::error::Error,
+                "cannot record that this member is an old copy"
+            );
+        }
+    }
+
+    /// While this is set there is no lease: confirmed changes may be lost, and the log does not say so yet. It outlasts a restart.
+    pub fn set_doubts(&self, doubts: bool) {
+        self.standing().known().doubts = doubts;
+        self.standing().greet.notify_one();
+    }
+
+    /// See [`Store::set_doubts`]. The store also sets it by itself.
+    pub fn doubts(&self) -> bool {
+        self.standing().known().doubts
     }
 
     /// What is wrong with this member and with those that it hears from.

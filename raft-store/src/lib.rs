@@ -69,6 +69,7 @@ mod time;
 mod tls_wire;
 mod types;
 
+pub use card::Mark;
 pub use config::{BadConfig, Config, Settings, Snapshots, Timing, Tls};
 pub use days::DaysError;
 pub use flight::{Blocks, Cursor, Flight, Tape, TapeState};

@@ -265,10 +265,15 @@ impl Session<'_> {
         if vote.member == self.peer { Ok(()) } else { Err(Refused::NotItself(MemberId(self.peer))) }
     }
 
-    async fn append(&mut self, append: Append) -> Result<Appended, Refused> {
+    async fn append(&mut self, mut append: Append) -> Result<Appended, Refused> {
         self.must_be_of_peer(append.vote)?;
         self.service.acquaintances.standing.admit_append(&append)?;
         self.led = Some(append.vote);
+        // An old copy could give a deposed leader its quorum back. The core still learns of the leader, or it would campaign.
+        let is_early = self.service.acquaintances.standing.is_hearing();
+        if is_early {
+            (append.previous, append.entries, append.committed) = (None, vec![], None);
+        }
         let request = AppendEntriesRequest {
             vote: append.vote.into(),
             prev_log_id: append.previous.map(openraft::LogId::from),
@@ -277,6 +282,7 @@ impl Session<'_> {
         };
         let _hearing = self.service.hearing.read().await;
         Ok(match self.service.raft.append_entries(request).await.map_err(core)? {
+            _ if is_early => return Err(Unfit::Hearing.into()),
             AppendEntriesResponse::Success => Appended::All,
             AppendEntriesResponse::PartialSuccess(last) => Appended::Upto(last.map(LogId::from)),
             AppendEntriesResponse::Conflict => Appended::Conflict,

@@ -28,6 +28,7 @@ fn child_config(dir: &Path) -> Config {
         election_min: Millis(12),
         election_max: Millis(24),
         propose_limit: Millis(10_000),
+        ..Timing::default()
     };
     let snapshots = Snapshots { after_entries: 150, keep_entries: 1500 };
     Config { timing, snapshots, ..config(dir, ME, Authority::new().tls("member-1")) }

@@ -26,7 +26,8 @@ const NEWS_AGE_MAX: Duration = Duration::from_secs(30);
 pub enum Concern {
     /// It has less than it once had, and does not vote.
     OldCopy,
-    /// It is an old copy, and may have helped to elect a leader that lacks confirmed changes before that was found.
+    /// It is or was an old copy, and may have helped to elect a leader that lacks confirmed changes before that was found. Or only
+    /// nodes knew of what it has lost, so other members may be old copies too.
     FoundLate,
     /// It has committed entries that the leader lacks.
     Diverged,
@@ -45,8 +46,8 @@ impl Concern {
     /// True if the member is part of no quorum while this lasts.
     pub fn costs_its_vote(&self) -> bool {
         match self {
-            Concern::OldCopy | Concern::FoundLate | Concern::Diverged | Concern::Removed => true,
-            Concern::Clone { .. } | Concern::Clock { .. } => false,
+            Concern::OldCopy | Concern::Diverged | Concern::Removed => true,
+            Concern::FoundLate | Concern::Clone { .. } | Concern::Clock { .. } => false,
         }
     }
 }
@@ -58,6 +59,8 @@ pub(crate) enum Unfit {
         "this member's data is an old copy; it takes part again once it has heard every other voter and caught up"
     )]
     OldCopy,
+    #[error("this member has just started and first lets the nodes check that its data is current")]
+    Hearing,
     #[error("this member has confirmed changes that the leader has lost; see `hactl status`")]
     Diverged,
     #[error("{0} was removed from the cluster; stop it and delete its directory")]
@@ -94,6 +97,9 @@ struct Peer {
     /// The same for a hello that was refused for that.
     refused: Option<(u64, bool)>,
     clone: Option<(String, Instant)>,
+    /// The first of its processes that we met, and the first of our marks that it handed back.
+    first_run: Option<u64>,
+    handed: Option<Mark>,
     heartbeats: Option<SocketAddr>,
 }
 
@@ -104,6 +110,7 @@ pub(crate) struct Known {
     pub(crate) stage: Stage,
     pub(crate) seen: BTreeMap<u64, Mark>,
     pub(crate) copied: bool,
+    pub(crate) doubts: bool,
     pub(crate) heartbeats: Option<SocketAddr>,
     diverged: bool,
     steady: i64,
@@ -118,6 +125,7 @@ pub(crate) struct Standing {
     born: Option<u64>,
     /// The end of the log when this process started.
     opened_with: Option<LogId>,
+    hears_until: Instant,
     state: Shared,
     /// Set before the first handshake.
     pub(crate) metrics: OnceLock<watch::Receiver<RaftMetrics<u64, Address>>>,
@@ -134,12 +142,14 @@ impl Standing {
         disk: Arc<Disk>,
         state: Shared,
         born: Option<u64>,
+        hearing: Duration,
     ) -> Result<Self, DiskError> {
         let (past, opened_with) = (disk.past()?, disk.bounds()?.last);
         let known = Known {
             stage: if past.old_copy { Stage::Asking(BTreeMap::new()) } else { Stage::Sound },
             seen: past.seen.clone(),
             copied: past.copied || past.born.zip(born).is_some_and(|(was, is)| was != is),
+            doubts: past.doubts,
             diverged: false,
             heartbeats: None,
             steady: time::system(),
@@ -154,6 +164,7 @@ impl Standing {
             disk,
             born,
             opened_with,
+            hears_until: Instant::now() + hearing,
             state,
             metrics,
             known,
@@ -165,6 +176,11 @@ impl Standing {
 
     pub(crate) fn known(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// True shortly after a restart, while nodes may still hand back marks that this disk lacks.
+    pub(crate) fn is_hearing(&self) -> bool {
+        Instant::now() < self.hears_until
     }
 
     fn raft<T: Default>(&self, look: impl FnOnce(&RaftMetrics<u64, Address>) -> T) -> T {
@@ -196,7 +212,8 @@ impl Standing {
             let mut past = known.past.clone();
             (past.seen, past.copied, past.born) = (known.seen.clone(), known.copied, self.born);
             past.old_copy = known.stage != Stage::Sound;
-            past.found_late &= past.old_copy;
+            past.doubts = known.doubts;
+            past.found_late &= past.old_copy || past.doubts;
             past
         };
         change(&mut past);
@@ -238,7 +255,8 @@ impl Standing {
             // It may have acknowledged entries that a leader is still writing (`tail.rs`); this waits behind them.
             self.disk.append(&[]).await?;
             let (term, last) = (self.disk.vote()?.map_or(0, |vote| vote.term), self.disk.bounds()?.last);
-            ours.witness = Some(Witness { term, last, voters: self.voters() });
+            let first_met = self.known().peers.get(&peer).and_then(|it| it.first_run);
+            ours.witness = Some(Witness { term, last, voters: self.voters(), first_met });
         }
         let mut known = self.known();
         let them = known.peers.entry(peer).or_default();
@@ -283,6 +301,7 @@ impl Standing {
         known.copied &= card.copied || card.yours.is_none() || card.removed_at.is_some();
         let (them, now) = (known.peers.entry(peer).or_default(), time::uptime());
         let (steady, system) = (card.steady.saturating_sub(now), card.system.saturating_sub(now));
+        (them.first_run, them.handed) = (them.first_run.or(Some(card.run)), them.handed.or(card.yours));
         them.card = Some((Card { steady, system, ..card.clone() }, Instant::now()));
         if them.run == Some(card.run) {
             them.heartbeats = card.heartbeats;
@@ -297,11 +316,27 @@ impl Standing {
     /// Finds out whether we are an old copy.
     async fn check(&self, peer: u64, card: &Card) -> Result<(), DiskError> {
         let Some(lost) = card.yours.filter(|mark| !self.known().past.covers(*mark)) else { return Ok(()) };
+        self.own_up(lost, Some(MemberId(peer))).await
+    }
+
+    /// The same for a mark that a node hands back. One that was out of reach may bring news of a rollback that is long settled.
+    pub(crate) async fn check_echo(&self, mark: Mark) -> Result<(), DiskError> {
+        let is_known = {
+            let known = self.known();
+            let is_over = mark.run != self.run && !matches!(known.stage, Stage::Asking(_));
+            let is_settled = |lost: Mark| mark.step <= lost.step || mark.run == lost.run && is_over;
+            known.past.covers(mark) || known.past.lost.is_some_and(is_settled)
+        };
+        if is_known { Ok(()) } else { self.own_up(mark, None).await }
+    }
+
+    /// `told_by`: `None` for a node.
+    async fn own_up(&self, lost: Mark, told_by: Option<MemberId>) -> Result<(), DiskError> {
         let is_news =
             std::mem::replace(&mut self.known().stage, Stage::Asking(BTreeMap::new())) == Stage::Sound;
         if is_news {
             tracing::warn!(
-                told_by = %MemberId(peer),
+                told_by = %told_by.map_or_else(|| "a node".to_owned(), |id| id.to_string()),
                 "this member's data is older than what it once confirmed: it was rolled back or cloned. It does not vote \
                  until every other voter has answered and it has caught up"
             );
@@ -310,10 +345,39 @@ impl Standing {
         let leadership = |last: Option<LogId>| last.map(|id| (id.term, id.member));
         let is_late = is_news && leadership(self.disk.bounds()?.last) != leadership(self.opened_with);
         self.record(|past| {
-            past.own_up(lost, self.run);
+            past.own_up(lost, told_by.is_none(), self.run);
             past.found_late |= is_late;
         })
         .await
+    }
+
+    /// An old copy that is the only voter has nobody to catch up with. It goes on, in doubt, unless the copy is from before the
+    /// cluster grew and a later member has shown up.
+    pub(crate) fn go_on_alone(&self) {
+        let Stage::Asking(witnesses) = self.known().stage.clone() else { return };
+        let (alone, callers) =
+            (BTreeSet::from([self.me]), Vec::from_iter(self.known().peers.keys().copied()));
+        if !self.is_hearing()
+            && self.voters() == alone
+            && witnesses.values().all(|it| it.voters.is_subset(&alone))
+            && callers.into_iter().all(|id| self.is_member(id) || self.is_removed(id))
+        {
+            let mut known = self.known();
+            (known.stage, known.doubts) = (Stage::Sound, true);
+        }
+    }
+
+    /// Call it when every other voter has answered an old copy.
+    pub(crate) async fn weigh(&self, witnesses: &BTreeMap<u64, Witness>) -> Result<(), DiskError> {
+        {
+            let mut known = self.known();
+            let handed = Vec::from_iter(known.peers.values().filter_map(|it| it.handed));
+            if !known.past.is_unexplained(&handed, witnesses) {
+                return Ok(());
+            }
+            known.doubts = true;
+        }
+        self.record(|past| (past.found_late, past.lost_by_node) = (true, false)).await
     }
 
     /// Refuses a process that is alive beside the one at the member's address.

@@ -136,8 +136,6 @@ pub(crate) struct Inner {
     pub(crate) network: Network,
     /// While leadership is being handed over, nothing is proposed and no lease is given.
     pub(crate) transferring: AtomicBool,
-    /// See [`Store::withhold_lease`].
-    withholds_lease: AtomicBool,
     /// Two changes of the voters that each keep the quorum could lose it together.
     pub(crate) changing_voters: tokio::sync::Mutex<()>,
     inbox: Arc<Inbox>,
@@ -216,9 +214,10 @@ impl Store {
         let damaged = |error| identity::damaged(&dir, me, &error);
         let machine = Machine::open(Arc::clone(&disk), events.clone(), recorder).map_err(damaged)?;
         let (state, took_over) = (machine.shared(), machine.took_over());
-        let gate = Arc::new(Gate::new(home.fresh, started, timing.election_max));
-        let standing =
-            Standing::open(me.0, Arc::clone(&disk), Arc::clone(&state), home.born).map_err(damaged)?;
+        let gate = Arc::new(Gate::new(home.fresh, started, timing.election_max.max(timing.hearing)));
+        let hearing = Duration::from_millis(if home.fresh { 0 } else { timing.hearing.0 });
+        let standing = Standing::open(me.0, Arc::clone(&disk), Arc::clone(&state), home.born, hearing)
+            .map_err(damaged)?;
         let acquaintances = Arc::new(
             Acquaintances::open(Arc::clone(&disk), Arc::clone(&state), settings.supports, standing)
                 .map_err(damaged)?,
@@ -261,7 +260,7 @@ impl Store {
         tasks.spawn(crate::greet::run(raft.clone(), Arc::clone(&network.peers), events.clone()));
         tasks.spawn(watch(raft.clone(), Arc::clone(&network.peers), me, events, Arc::clone(&closing)));
         if !home.fresh {
-            tasks.spawn(campaign_later(raft.clone(), timing.election_min));
+            tasks.spawn(campaign_later(raft.clone(), timing.election_min.max(timing.hearing)));
         }
         let inner = Inner {
             me,
@@ -277,7 +276,6 @@ impl Store {
             local,
             closing,
             transferring: AtomicBool::new(false),
-            withholds_lease: AtomicBool::new(false),
             changing_voters: tokio::sync::Mutex::default(),
             tasks: Mutex::new(tasks),
             lock: Mutex::new(home.lock),
@@ -397,19 +395,11 @@ impl Store {
         self.lease(|vote| newest == leadership && (vote.term, vote.member) == (term, member))
     }
 
-    /// While this is set, nothing is sent to devices: the state may be out of date, and the log does not say so yet.
-    pub fn withhold_lease(&self, withholds: bool) {
-        self.inner.withholds_lease.store(withholds, Ordering::SeqCst);
-    }
-
     fn lease(&self, fits: impl Fn(Vote) -> bool) -> Option<Mono> {
         if self.inner.transferring.load(Ordering::SeqCst) || self.dead().is_some() {
             return None;
         }
-        if self.is_copy()
-            || self.inner.withholds_lease.load(Ordering::SeqCst)
-            || self.standing().may_lead().is_err()
-        {
+        if self.is_copy() || self.doubts() || self.standing().may_lead().is_err() {
             return None;
         }
         let metrics = self.inner.raft.metrics();

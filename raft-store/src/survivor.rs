@@ -117,6 +117,8 @@ impl Survivor {
         // Once more as an entry, for the event history.
         let id = LogId { index: index.saturating_add(1), ..last };
         disk.append(&[LogEntry { id, content: Content::Proposal(distrust) }]).await?;
-        disk.save_past(&Past::default()).await
+        // Nodes still hold marks from before, also ones that this disk lacks. Steps grow more slowly than the index skips ahead.
+        let step = disk.past()?.mark().step.saturating_add(SKIP_MIN).max(index);
+        disk.save_past(&Past::after(step)).await
     }
 }

@@ -22,7 +22,7 @@ pub(crate) fn words(id: MemberId, concern: &Concern) -> (String, String) {
             "start every other voter; it then catches up by itself. If one is lost for good, see docs/recovery.md".to_owned(),
         ),
         Concern::FoundLate => (
-            "it took part in an election before its rollback was noticed, so confirmed changes may be lost".to_owned(),
+            "the other members did not notice its rollback in time, so confirmed changes may be lost".to_owned(),
             "repeat the orders that `hactl events` lacks, then run `hactl verify`".to_owned(),
         ),
         Concern::Diverged => (
@@ -54,6 +54,13 @@ pub async fn tend(store: Store) {
     let mut told: Vec<(MemberId, Discriminant<Concern>)> = vec![];
     let mut old_copies = OldCopies::default();
     let mut entries: Vec<(Instant, Command)> = vec![];
+    // Only changes are passed on, so that a doubt which the store raises meanwhile is not overwritten.
+    let mut doubts = false;
+    let mut pass_on = |entries: &[(Instant, Command)]| {
+        if std::mem::replace(&mut doubts, disarms(entries)) != doubts {
+            store.set_doubts(doubts);
+        }
+    };
     loop {
         let (concerns, now) = (store.concerns(), Instant::now());
         for (id, concern) in concerns.iter().filter(|(id, it)| !told.contains(&(*id, discriminant(it)))) {
@@ -64,8 +71,10 @@ pub async fn tend(store: Store) {
             entries.push((now, if is_loss { distrust(&store, text) } else { Command::Note { text } }));
         }
         told = concerns.iter().map(|(id, it)| (*id, discriminant(it))).collect();
-        if old_copies.become_most(&concerns, &store.voters(), now) {
-            let reason = "most members were rolled back, so confirmed changes may be lost".to_owned();
+        let are_most = old_copies.become_most(&concerns, &store.voters(), now);
+        if are_most || store.doubts() && !disarms(&entries) {
+            let who = if are_most { "most members were" } else { "a member was" };
+            let reason = format!("{who} rolled back, so confirmed changes may be lost");
             tracing::warn!("{reason}; repeat the orders that `hactl events` lacks, then run `hactl verify`");
             entries.push((now, distrust(&store, reason)));
         }
@@ -73,7 +82,7 @@ pub async fn tend(store: Store) {
             entries.iter_mut().for_each(|(since, _)| *since = now);
         }
         entries.retain(|(since, _)| now.duration_since(*since) < NOTE_KEPT_FOR);
-        store.withhold_lease(disarms(&entries));
+        pass_on(&entries);
         if store.is_leader() {
             if store.is_copy() && disarm_copy(&store).await {
                 store.accept_copy();
@@ -83,7 +92,7 @@ pub async fn tend(store: Store) {
             {
                 entries.remove(0);
             }
-            store.withhold_lease(disarms(&entries));
+            pass_on(&entries);
         }
         let limit = if store.is_copy() || disarms(&entries) { COPY_LOOKS_EVERY } else { NOTE_KEPT_FOR };
         if let Ok(Err(_gone)) = timeout(limit, news.changed()).await {

@@ -83,6 +83,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let ingest = Ingest::bind(hears, heard.clone()).map_err(DaemonError::Ingest)?;
     let mut ingest = ingest.recording(tape.clone()).answering(config.me());
     let joins = ingest.joins(seal.join_key().clone()).map_err(DaemonError::Ingest)?;
+    let echoes = ingest.witnessed(seal.mark_key().clone());
     let serves = config.member.api_socket().map_err(address)?;
     let listener = listen(serves, "the API").await?;
     let boots = match config.member.boot_listen {
@@ -149,6 +150,8 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         crate::roster::tend(store.clone(), config.member.heartbeat_addr.clone(), ears.commands.clone());
     // The runtime reports the end of the store or the ingest.
     notices.spawn(roster.then(|()| std::future::pending()));
+    let witnesses = crate::witnesses::tend(store.clone(), ears.commands.clone(), echoes);
+    notices.spawn(witnesses.then(|()| std::future::pending()));
     let (me, domain) = (config.me(), config.member.domain.clone());
     let runtime = Runtime {
         store: store.clone(),
@@ -226,6 +229,7 @@ async fn open_store(
         election_max: times.election_max,
         // A proposal has to survive an election.
         propose_limit: Timing::default().propose_limit.max(Millis(2 * times.election_max.0)),
+        hearing: crate::witnesses::HEARING,
     };
     let tls = Tls {
         server: credentials.member_server().map_err(DaemonError::Tls)?,

@@ -3,7 +3,7 @@
 //! Why it exists: heartbeats never enter the log or the engine; they are read in batches, proved, and folded into the
 //! watch table here, for less than 1 µs of CPU time each, and only changes go out.
 //! What it never does: no judgement, no task for a node, no answer to a datagram but to a heartbeat that wants one and
-//! passes every test ([`answer`]), and now and then the list of members (`roster.rs`).
+//! passes every test ([`answer`]), and now and then the list of members (`roster.rs`) or a mark (`marks.rs`).
 //! A datagram that fails any test moves a counter and nothing else.
 //!
 //! Replay. A beat counts only if its sequence is above the newest of its life. The sequence is one for all paths, so
@@ -14,6 +14,7 @@
 
 mod answer;
 pub(crate) mod join;
+mod marks;
 mod roster;
 mod socket;
 
@@ -22,7 +23,9 @@ pub use answer::Answered;
 use answer::Answers;
 use ha_agent::inventory::{self, BadInventory};
 use ha_agent::key::Key;
+use ha_agent::mark::Mark;
 use ha_agent::wire::{BEAT_BYTES, NodeTag, WireError, peek_tag, verify};
+pub use marks::Echoes;
 use policies::watch::{Change, Limits, Seen, Slot, Watch};
 use policies::{Capabilities, MemberId, Millis, Mono, NodeId};
 use raft_store::Tape;
@@ -61,6 +64,8 @@ pub enum Command {
     },
     /// Tell agents these members from now on.
     Roster(ha_agent::roster::Roster),
+    /// Leave this mark with agents from now on.
+    Mark(Mark),
     /// Tell what each node said last; `None` for one that was never heard.
     Snapshot(oneshot::Sender<BTreeMap<NodeId, Option<Seen>>>),
 }
@@ -95,13 +100,15 @@ pub struct Counters {
     pub malformed: AtomicU64,
     /// Inventories that were taken.
     pub inventories: AtomicU64,
+    /// Marks of this member that agents handed back.
+    pub marks: AtomicU64,
     /// Of the answers; they are counted apart.
     pub answered: Answered,
 }
 
 impl Counters {
     /// Name and value of each, for the metrics.
-    pub fn totals(&self) -> [(&'static str, u64); 8] {
+    pub fn totals(&self) -> [(&'static str, u64); 9] {
         [
             ("accepted", &self.accepted),
             ("duplicate", &self.duplicate),
@@ -111,6 +118,7 @@ impl Counters {
             ("unknown_node", &self.unknown_node),
             ("malformed", &self.malformed),
             ("inventory", &self.inventories),
+            ("mark", &self.marks),
         ]
         .map(|(name, counter)| (name, counter.load(Relaxed)))
     }
@@ -235,6 +243,8 @@ struct Peer {
     answered: Option<(policies::BootId, u64)>,
     /// Heartbeats since it booted or the members changed.
     beats: u64,
+    /// The step of the last mark that it was sent.
+    marked: Option<u64>,
     paths_min: u8,
 }
 
@@ -248,6 +258,7 @@ pub struct Table {
     counters: Arc<Counters>,
     answers: Answers,
     rosters: roster::Rosters,
+    marks: Option<marks::Marks>,
     /// The key of join codes, and where requests go.
     joins: Option<(Key, mpsc::Sender<join::Joining>)>,
     news: Vec<(NodeId, Change)>,
@@ -269,6 +280,7 @@ impl Table {
             counters,
             answers: Answers::default(),
             rosters: roster::Rosters::default(),
+            marks: None,
             joins: None,
             news: vec![],
             found: vec![],
@@ -289,6 +301,7 @@ impl Table {
             Command::Enroll { node, key, limits } => self.enroll(node, key, limits, now),
             Command::Forget { node } => self.forget(&node),
             Command::Roster(roster) => self.set_roster(roster),
+            Command::Mark(mark) => self.marks.iter_mut().for_each(|marks| marks.set(mark)),
             Command::Snapshot(answer) => {
                 let peers = (0..).map(Slot).zip(&self.peers);
                 let seen = peers
@@ -328,6 +341,7 @@ impl Table {
                     told: None,
                     answered: None,
                     beats: 0,
+                    marked: None,
                     paths_min: limits.paths_min,
                 });
             }
@@ -352,6 +366,9 @@ impl Table {
         };
         if inventory::is_inventory(datagram) {
             return self.inventory(datagram, now);
+        }
+        if Mark::peek(datagram).is_some() {
+            return self.echo(datagram);
         }
         let counters = &self.counters;
         let Ok(tag) = peek_tag(datagram) else { return count(&counters.malformed) };
@@ -380,6 +397,9 @@ impl Table {
             return count(&counters.duplicate);
         }
         self.rosters.consider(&beat, peer);
+        if let Some(marks) = &mut self.marks {
+            marks.consider(&beat, peer);
+        }
         peer.newest = Some((beat.said.boot, beat.sequence));
         self.answers.consider(&beat, &peer.key, &mut peer.answered);
         count(&counters.accepted);

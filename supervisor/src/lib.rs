@@ -47,3 +47,4 @@ pub mod telemetry;
 pub mod tenants;
 pub mod time;
 pub mod tls;
+pub mod witnesses;

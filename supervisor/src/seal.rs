@@ -101,6 +101,7 @@ pub struct Seal {
     cipher: XChaCha20Poly1305,
     pub(crate) backups: XChaCha20Poly1305,
     join_key: Key,
+    mark_key: Key,
     cluster_id: String,
 }
 
@@ -124,6 +125,11 @@ impl Seal {
         &self.join_key
     }
 
+    /// What members' marks are made with, so that no node can make one.
+    pub fn mark_key(&self) -> &Key {
+        &self.mark_key
+    }
+
     /// The same key, for records that open only with this salt.
     pub(crate) fn salted(&self, salt: &str) -> Seal {
         Seal { cluster_id: format!("{}/{salt}", self.cluster_id), ..self.clone() }
@@ -139,7 +145,8 @@ impl Seal {
         let join_key = Key::new(blake3::derive_key("ha-supervisor join codes version 1", key));
         let backup_key = Zeroizing::new(blake3::derive_key("ha-supervisor backups version 1", key));
         let backups = XChaCha20Poly1305::new_from_slice(backup_key.as_ref()).ok()?;
-        Some(Seal { cipher, backups, join_key, cluster_id: cluster_id.to_owned() })
+        let mark_key = Key::new(blake3::derive_key("ha-supervisor marks version 1", key));
+        Some(Seal { cipher, backups, join_key, mark_key, cluster_id: cluster_id.to_owned() })
     }
 
     /// Draws a key, as the text of a key file.

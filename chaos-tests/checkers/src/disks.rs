@@ -1,12 +1,14 @@
-//! Which disks are old copies, and which other disks can prove it. Worked out from the world's facts, not from the members' cards.
+//! Which disks are old copies, and which other disks and which nodes can prove it. Worked out from the world's facts, not from the members' cards.
 
 use super::{Fact, Request};
-use policies::{MemberId, Wall};
+use policies::{MemberId, NodeId, Wall};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// From a member's progress until one that is in touch with it has that on its disk, in µs: a second until it is recorded, one
 /// for a greeting that is lost, and one until the other has written it.
 const SEEN_AFTER: u64 = 3_000_000;
+/// From the writing of a mark until its member hands it out, at most, in µs. So an earlier snapshot lacks it.
+const MARKED_WITHIN: u64 = 30_000;
 
 #[derive(Clone, Debug, Default)]
 struct Disk {
@@ -18,6 +20,9 @@ struct Disk {
 
 #[derive(Clone, Copy, Debug)]
 struct Old {
+    /// When the snapshot was taken, and when it was put back.
+    taken: u64,
+    back: u64,
     /// When its member first had an entry that the copy surely lacks.
     outdated: Option<u64>,
     as_file: bool,
@@ -37,6 +42,8 @@ pub(super) struct Disks {
     snapshots: BTreeMap<MemberId, Snapshot>,
     /// When each client's proposal was made, by its stamp.
     asked: BTreeMap<Wall, u64>,
+    /// When the newest mark was made that each running agent holds of each process, from before any rollback of it.
+    held: BTreeMap<(NodeId, MemberId), u64>,
 }
 
 impl Disk {
@@ -75,11 +82,18 @@ impl Disks {
                 self.snapshots.insert(*member, Snapshot { disk, taken: now, outdated: None });
             }
             Fact::PutBack { member, host, as_file } => {
-                if let Some(Snapshot { disk, outdated, .. }) = self.snapshots.get(member) {
-                    let old = Some(Old { outdated: *outdated, as_file: *as_file });
+                if let Some(Snapshot { disk, outdated, taken }) = self.snapshots.get(member) {
+                    let old = Some(Old { taken: *taken, back: now, outdated: *outdated, as_file: *as_file });
                     self.disks.insert(*host, Disk { old, ..disk.clone() });
                 }
             }
+            Fact::Holds { node, host, made }
+                if self.disks.get(host).and_then(|disk| disk.old).is_none_or(|old| *made <= old.back) =>
+            {
+                let newest = self.held.entry((node.clone(), *host)).or_default();
+                *newest = (*made).max(*newest);
+            }
+            Fact::AgentGone { node } => self.held.retain(|(holder, _), _| holder != node),
             _ => {}
         }
     }
@@ -91,6 +105,16 @@ impl Disks {
     /// Members of which an old copy is in use, by themselves or by a clone.
     pub(super) fn rolled_back(&self) -> BTreeSet<MemberId> {
         self.old().map(|disk| disk.member).collect()
+    }
+
+    /// How many rolled-back members a running agent can expose, by a mark that was made after `since`.
+    pub(super) fn witnessed(&self, since: u64) -> usize {
+        let is_lost = |host: &MemberId, made: u64| {
+            let old = self.disks.get(host).and_then(|disk| disk.old);
+            old.is_some_and(|old| made > since.max(old.taken + MARKED_WITHIN))
+        };
+        let lost = self.held.iter().filter(|((_, host), made)| is_lost(host, **made));
+        BTreeSet::from_iter(lost.map(|((_, host), _)| host)).len()
     }
 
     pub(super) fn is_cloned(&self, member: MemberId) -> bool {

@@ -245,6 +245,16 @@ pub enum Fact {
         hosts: [MemberId; 2],
         since: u64,
     },
+    /// A node's agent has read a mark, which the process `host` has had since `made`, in µs.
+    Holds {
+        node: NodeId,
+        host: MemberId,
+        made: u64,
+    },
+    /// An agent that held marks has ended.
+    AgentGone {
+        node: NodeId,
+    },
     /// Some member has begun to tell operators this about `member`.
     Warned {
         member: MemberId,
@@ -318,6 +328,10 @@ impl fmt::Display for Fact {
             Fact::Copied { member } => write!(f, "world  the disk of {member} is copied"),
             Fact::PutBack { member, host, .. } => write!(f, "world  {host} has the copy of {member}"),
             Fact::InTouch { hosts: [one, other], .. } => write!(f, "world  {one} and {other} are in touch"),
+            Fact::Holds { node, host, made } => {
+                write!(f, "world  {node} holds the mark of {host} from {made} µs")
+            }
+            Fact::AgentGone { node } => write!(f, "world  {node} holds no marks any more"),
             Fact::Warned { member, of } => write!(f, "status warns of {member}: {of:?}"),
             Fact::Trouble { what } => write!(f, ">  {what}"),
         }

@@ -2,8 +2,8 @@
 //! copy or a clone that is none. (`docs/recovery.md`.)
 //!
 //! While one member can prove each old copy to be one before it votes, nothing may be lost, and all other checkers apply. Otherwise
-//! the log may fork. The fork must then be reported, unless no disk shows a sign of it; such runs are counted as `LIMIT`. After a
-//! fork only the checkers of the world itself mean anything.
+//! the log may fork. The fork must then be reported, unless no disk and no running agent shows a sign of it; such runs are counted
+//! as `LIMIT`. After a fork only the checkers of the world itself mean anything.
 
 use super::disks::Disks;
 use super::{Checker, Entries, Fact, Scene, Warning};
@@ -22,6 +22,8 @@ pub struct Forgotten {
     disks: Disks,
     /// The history before any fork.
     entries: Entries,
+    /// When each of them was first applied.
+    applied_at: BTreeMap<LogIndex, u64>,
     /// The running processes: when each started, and its state.
     lives: BTreeMap<MemberId, (u64, ClusterState)>,
     can_lose: bool,
@@ -33,6 +35,8 @@ pub struct Forgotten {
 struct Fork {
     /// The last entry that both histories have.
     after: LogIndex,
+    /// When the first lost entry was applied.
+    since: u64,
     /// Processes that have applied a lost entry, and still run.
     knowing: BTreeSet<MemberId>,
     has_two_owners: bool,
@@ -83,6 +87,9 @@ impl Checker for Forgotten {
             _ if self.disks.are_all_files() => scene.sometimes("all members come back from files"),
             _ => scene.sometimes("all members are rolled back"),
         }
+        if self.disks.witnessed(0) > 0 {
+            scene.sometimes("a node holds a mark that is lost");
+        }
         if let Some(sign) = self.unreported() {
             return Err(format!("confirmed changes are lost, and nothing says so, although {sign}"));
         }
@@ -90,10 +97,9 @@ impl Checker for Forgotten {
             (None, false) => "a rollback loses nothing",
             (None, true) => "a rollback loses nothing, but is reported as if it might have",
             (Some(_), true) => "a loss is reported",
-            (Some(_), false) if old == all => {
-                "LIMIT: a rollback of all members shows no sign, and changes are lost"
+            (Some(_), false) => {
+                "LIMIT: changes are lost that no other member and no running agent saw a mark of"
             }
-            (Some(_), false) => "LIMIT: no member saw what an old copy has forgotten, and changes are lost",
         });
         if self.has_lost_a_failover() {
             scene.sometimes("a failover is forgotten");
@@ -120,6 +126,7 @@ impl Forgotten {
         match self.fork.as_ref().filter(|_| !self.is_reported)? {
             _ if self.disks.are_all_files() => Some("all members came back from files"),
             fork if !fork.knowing.is_empty() => Some("a running member has applied them"),
+            fork if self.disks.witnessed(fork.since) > 0 => Some("a running agent holds a later mark"),
             _ if self.disks.are_all_exposed() => Some("every old copy can be found out"),
             _ => None,
         }
@@ -134,9 +141,14 @@ impl Forgotten {
         })
     }
 
+    /// True if agents can expose so many old copies that the others are no quorum.
+    fn are_most_witnessed(&self) -> bool {
+        self.disks.witnessed(0) * 2 > self.disks.members()
+    }
+
     /// Whether another checker's objection follows from a documented limit.
     pub(super) fn excuses(&mut self, checker: &str) -> bool {
-        let is_unnoticed = self.has_lost_a_failover() && !self.is_reported;
+        let is_unnoticed = self.has_lost_a_failover() && !self.is_reported && !self.are_most_witnessed();
         match (checker, &mut self.fork) {
             ("writer" | "identity", Some(fork)) => {
                 // A second owner stays one after the loss is reported.
@@ -173,13 +185,16 @@ impl Forgotten {
         let differs = self.entries.range(index..).next().is_some_and(|known| known != (&index, proposal));
         if !skips && !differs {
             self.entries.insert(index, Arc::clone(proposal));
+            self.applied_at.entry(index).or_insert(scene.now);
             return Ok(());
         }
         let knows = |(other, (_, state)): (&MemberId, &(u64, ClusterState))| {
             (*other != host && state.applied > after).then_some(*other)
         };
         let knowing = self.lives.iter().filter_map(knows).collect();
-        self.fork = Some(Fork { after, knowing, has_two_owners: false });
+        let since =
+            self.applied_at.range((Excluded(after), Unbounded)).next().map_or(scene.now, |(_, at)| *at);
+        self.fork = Some(Fork { after, since, knowing, has_two_owners: false });
         match self.can_lose {
             true => Ok(()),
             false => Err(format!(
@@ -188,8 +203,12 @@ impl Forgotten {
         }
     }
 
-    /// No failover may begin for a node that no member has heard since it started, while a spare runs its instance.
+    /// No failover may begin for a node that no member has heard since it started, while a spare runs its instance; nor any
+    /// before a loss is reported that agents can prove of most members.
     fn begun(&self, scene: &Scene, host: MemberId, decision: &Decision) -> Result<(), String> {
+        if !self.is_reported && self.are_most_witnessed() {
+            return Err(format!("{} is failed over, although agents can expose most members", decision.from));
+        }
         let Some((_, state)) = self.lives.get(&host).filter(|_| decision.cause != Cause::Ordered) else {
             return Ok(());
         };

@@ -94,12 +94,13 @@ pub const INTERESTING: [&str; 15] = [
 ];
 
 /// The same where disks are rolled back and cloned.
-pub const INTERESTING_WITH_COPIES: [&str; 12] = [
+pub const INTERESTING_WITH_COPIES: [&str; 13] = [
     "a clone is refused",
     "a failover is done",
     "a failover is forgotten",
     "a loss is reported",
     "a member is rolled back in mid-failover",
+    "a node holds a mark that is lost",
     "a rollback loses nothing",
     "all members are rolled back",
     "all members come back from files",

@@ -54,6 +54,8 @@ impl Truth {
             | Fact::Copied { .. }
             | Fact::PutBack { .. }
             | Fact::InTouch { .. }
+            | Fact::Holds { .. }
+            | Fact::AgentGone { .. }
             | Fact::Warned { .. }
             | Fact::Trouble { .. } => {}
         }

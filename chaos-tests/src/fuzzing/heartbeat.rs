@@ -1,24 +1,27 @@
 //! Target `heartbeat`: a script of datagrams to the table that a member keeps of its nodes' heartbeats and inventories.
 //!
 //! Why it exists: a heartbeat that is forged or replayed keeps a dead node alive in the members' eyes, and an answer to one
-//! keeps its watchdog quiet.
+//! keeps its watchdog quiet. A forged mark disarms the cluster.
 
 use super::script::Script;
 use ha_agent::answer;
 use ha_agent::inventory::{self, Inventory};
 use ha_agent::key::Key;
+use ha_agent::mark::{Mark, Witness};
 use ha_agent::wire::{BEAT_BYTES, Beat, NodeTag, encode, verify};
 use policies::watch::Limits;
 use policies::{BootId, Capabilities, Epoch, Heartbeat, LastGasp, MemberId, Millis, Mono, NodeId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use supervisor::ingest::{Command, Counters};
+use supervisor::ingest::{Command, Counters, Echoes};
 use supervisor::parse::Table;
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const STEPS_MAX: usize = 200;
 const ME: MemberId = MemberId(1);
+/// The number of the key that only members have.
+const MEMBERS_KEY: u8 = 4;
 
 struct Bench {
     table: Table,
@@ -33,13 +36,18 @@ struct Bench {
     /// The newest heartbeat that was answered, of each.
     answered: BTreeMap<u64, (BootId, u64)>,
     sent: Vec<Vec<u8>>,
+    echoes: Echoes,
+    /// An agent with key 0, which gets every datagram too.
+    witness: Witness,
 }
 
 pub(super) fn run(data: &[u8]) -> bool {
     let counters = Arc::new(Counters::default());
-    let table = Table::new(Mono(0), Arc::clone(&counters)).answering(ME);
-    let (keys, newest, told, answered) = Default::default();
-    let mut bench = Bench { table, counters, now: Mono(0), keys, newest, told, answered, sent: vec![] };
+    let mut table = Table::new(Mono(0), Arc::clone(&counters)).answering(ME);
+    let echoes = table.witnessed(key(MEMBERS_KEY));
+    let (keys, newest, told, answered, witness) = Default::default();
+    let mut bench =
+        Bench { table, counters, now: Mono(0), keys, newest, told, answered, sent: vec![], echoes, witness };
     let mut script = Script::new(data);
     bench.enroll(0, 0);
     for _ in 0..STEPS_MAX {
@@ -57,7 +65,9 @@ fn key(number: u8) -> Key {
 
 impl Bench {
     fn step(&mut self, script: &mut Script<'_>) {
-        match script.byte() % 8 {
+        let choice = script.byte();
+        match choice % 8 {
+            6 if choice >= 128 => self.mark(script),
             0 => {
                 let datagram = script.bytes().to_vec();
                 self.deliver(&datagram);
@@ -128,6 +138,33 @@ impl Bench {
         self.sent.push(datagram);
     }
 
+    /// A mark of this or another member, made with the members' key or a node's. It may also become the one to hand out.
+    fn mark(&mut self, script: &mut Script<'_>) {
+        let [member, run, step, key_number] = [(); 4].map(|()| script.byte());
+        let mark =
+            Mark { member: MemberId(u64::from(member % 32)), run: u64::from(run), step: u64::from(step) };
+        if key_number >= 128 {
+            self.table.obey(Command::Mark(mark), self.now);
+        }
+        let datagram = mark.encode(&key(key_number % 5), &key(0)).to_vec();
+        self.deliver(&datagram);
+        self.sent.push(datagram);
+    }
+
+    /// Only our own marks reach the store, only a heartbeat that counts gets one, and an agent returns only what it was given.
+    fn marks(&mut self, datagram: &[u8], accepted: bool) {
+        if self.echoes.has_changed().expect("the table lives") {
+            let mark = Mark::verify(datagram, &key(MEMBERS_KEY)).expect("a mark that no member made");
+            assert_eq!(mark.member, ME, "the mark of another member");
+            assert_eq!(self.echoes.borrow_and_update().get(&mark.run), Some(&mark.step));
+        }
+        assert!(self.table.take_mark().is_none() || accepted, "a mark for what did not count");
+        for echo in self.witness.hear(datagram, &key(0)).unwrap_or_default() {
+            let [echoed, heard] = [&echo[..], datagram].map(|it| Mark::peek(it).expect("a mark"));
+            assert!(echoed.member == heard.member && echoed != heard, "an echo that proves nothing");
+        }
+    }
+
     fn total(&self) -> u64 {
         self.counters.totals().iter().map(|(_, count)| count).sum()
     }
@@ -141,6 +178,7 @@ impl Bench {
         }
         assert_eq!(self.total(), before.0 + 1, "a datagram moves exactly one counter");
         let accepted = self.counters.accepted.load(Relaxed) > before.1;
+        self.marks(datagram, accepted);
         for number in 0..4 {
             let Ok(beat) = verify(datagram, &key(number)) else { continue };
             assert_eq!(encode(&beat, &key(number))[..], *datagram, "a heartbeat has one form");
@@ -207,6 +245,8 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         &key(0),
     );
     vec![
+        [&[134, 1, 7, 9, 129][..], &beat(1, 1), &[134, 1, 8, 2, 4], &[134, 1, 8, 3, 0], &[134, 2, 8, 3, 4]]
+            .concat(),
         [&beat(1, 1)[..], &beat(2, 1), &[1, 0, 1, 1], &beat(3, 2), &told].concat(),
         [&beat(1, 1)[..], &[5, 0, 8], &beat(1, 2), &beat(9, 1), &gasp].concat(),
         [&beat(1, 1)[..], &[2, 9, 0, 1], &other_key, &[4, 0], &beat(3, 1)].concat(),

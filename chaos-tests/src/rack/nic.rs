@@ -1,7 +1,7 @@
 //! The machines' network cards.
 //!
 //! What this is: per machine, network path and member one UDP socket; what the agent sends to it goes on to the member
-//! as long as cable, supply and switch port let it pass.
+//! as long as cable, supply and switch port let it pass. So do the members' marks, the other way.
 //! Why it exists: so the agent is the real one, and cutting a cable or closing a port really cuts it off.
 //! What it never does: it changes no datagram, and passes on no list of members: the agent would send past its card.
 
@@ -35,10 +35,10 @@ pub async fn plug(
 }
 
 async fn forward(socket: UdpSocket, world: Arc<World>, node: NodeId, index: usize, member: String) {
-    let mut datagram = [0; DATAGRAM_MAX];
+    let (mut datagram, mut agent) = ([0; DATAGRAM_MAX], None);
     loop {
         // Errors on a UDP socket are those of an earlier send: a member that is not there. The next one may arrive.
-        let received = match socket.recv(&mut datagram).await {
+        let (received, from) = match socket.recv_from(&mut datagram).await {
             Ok(received) => received,
             Err(error) => {
                 debug!(%node, %error, "receive from the agent");
@@ -46,10 +46,17 @@ async fn forward(socket: UdpSocket, world: Arc<World>, node: NodeId, index: usiz
             }
         };
         let Some(datagram) = datagram.get(..received) else { continue };
-        if !datagram.starts_with(&ha_agent::roster::HEAD)
-            && world.passes(&node, index)
-            && let Err(error) = socket.send_to(datagram, &member).await
-        {
+        if ha_agent::wire::peek_tag(datagram).is_ok() {
+            agent = Some(from);
+        }
+        if datagram.starts_with(&ha_agent::roster::HEAD) || !world.passes(&node, index) {
+            continue;
+        }
+        let sent = match agent.filter(|agent| *agent != from && datagram.starts_with(&ha_agent::mark::HEAD)) {
+            Some(agent) => socket.send_to(datagram, agent).await,
+            None => socket.send_to(datagram, &member).await,
+        };
+        if let Err(error) = sent {
             debug!(%node, %member, %error, "forward a heartbeat");
         }
     }

@@ -29,6 +29,7 @@ pub(crate) const TIMING: Timing = Timing {
     election_min: Millis(300),
     election_max: Millis(600),
     propose_limit: Millis(3000),
+    hearing: Millis(0),
 };
 
 pub(crate) struct Authority {

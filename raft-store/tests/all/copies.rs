@@ -2,7 +2,7 @@
 
 use crate::common::{Cluster, Node, note, until};
 use policies::{MemberId, Wall};
-use raft_store::{Concern, Store, Survivor};
+use raft_store::{Concern, Mark, Store, Survivor};
 use std::path::{Path, PathBuf};
 
 fn copy(from: &Path, to: &Path) {
@@ -120,6 +120,27 @@ async fn a_loss_that_nobody_could_prevent_is_reported_by_the_member_that_knows()
             node.start().await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_voter_goes_on_in_doubt_when_a_node_hands_back_a_lost_mark() {
+    let mut cluster = Cluster::new(1).await;
+    let store = cluster.node(1).store.clone();
+    store.mark().await;
+    let own = store.own_mark().unwrap();
+    store.handed_back(own).await;
+    assert!(store.concerns().is_empty() && !store.doubts());
+    let lost = Mark { run: !own.run, step: own.step + 50 };
+    store.handed_back(lost).await;
+    until("it goes on", || store.concerns().iter().all(|(_, it)| !it.costs_its_vote())).await;
+    cluster.node(1).stop().await;
+    cluster.node_mut(1).start().await;
+    cluster.propose("alone").await;
+    let store = &cluster.node(1).store;
+    assert!(store.doubts() && store.lease_end().is_none());
+    store.set_doubts(false);
+    store.handed_back(Mark { step: lost.step + 50, ..lost }).await;
+    assert!(store.lease_end().is_some(), "one rollback is found once");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,16 +15,19 @@ pub(super) struct Rosters {
     due: Option<Vec<u8>>,
 }
 
+impl Peer {
+    pub(super) fn is_due(&self) -> bool {
+        self.beats.is_power_of_two() && self.beats.trailing_zeros().is_multiple_of(2)
+    }
+}
+
 impl Rosters {
     /// Takes up an authentic heartbeat that is newer than `peer.newest`.
     pub(super) fn consider(&mut self, beat: &Beat, peer: &mut Peer) {
         let is_same_life = peer.newest.is_some_and(|(boot, _)| boot == beat.said.boot);
         peer.beats = if is_same_life { peer.beats.saturating_add(1) } else { 1 };
         // A learnt member may be reached on one path only, and would then count a healthy node as degraded.
-        if peer.paths_min <= 1
-            && peer.beats.is_power_of_two()
-            && peer.beats.trailing_zeros().is_multiple_of(2)
-        {
+        if peer.paths_min <= 1 && peer.is_due() {
             self.due = self.roster.as_ref().map(|roster| roster.encode(&peer.key));
         }
     }
@@ -36,12 +39,14 @@ impl Table {
         self.peers.iter_mut().flatten().for_each(|peer| peer.beats = 0);
     }
 
-    /// Sends the list to whoever sent the last datagram, if it is due.
-    pub(super) fn send_roster(&mut self, socket: RawFd, to: Option<&SockaddrStorage>) {
-        if let Some((datagram, to)) = self.rosters.due.take().zip(to)
-            && let Err(error) = sendto(socket, &datagram, to, MsgFlags::MSG_DONTWAIT)
-        {
-            tracing::debug!(%error, %to, "cannot send the list of members; a later heartbeat gets it");
+    /// Sends the list and the mark to whoever sent the last datagram, if they are due.
+    pub(super) fn send_due(&mut self, socket: RawFd, to: Option<&SockaddrStorage>) {
+        for datagram in self.rosters.due.take().into_iter().chain(self.take_mark().map(Vec::from)) {
+            if let Some(to) = to
+                && let Err(error) = sendto(socket, &datagram, to, MsgFlags::MSG_DONTWAIT)
+            {
+                tracing::debug!(%error, %to, "cannot reply to a heartbeat; a later one gets the same");
+            }
         }
     }
 }

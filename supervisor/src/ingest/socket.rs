@@ -133,7 +133,7 @@ fn drain(socket: &UdpSocket, buffers: &mut [Buffer], table: &mut Table) -> io::R
             let datagram = buffer.get(..length).unwrap_or(buffer);
             if !table.divert_join(datagram, from.as_ref()) {
                 table.datagram(datagram, now);
-                table.send_roster(socket.as_raw_fd(), from.as_ref());
+                table.send_due(socket.as_raw_fd(), from.as_ref());
                 outbox.put(from, table.take_answer());
             }
         }

@@ -1,7 +1,7 @@
 //! Carries out what the engine wants. An output has all that is needed: nothing here looks at the engine or its state.
 
 use super::*;
-use policies::{FenceLevel, WatchedBy};
+use policies::{FenceLevel, Step, WatchedBy};
 
 impl<O: Outside> Loop<O> {
     pub(super) fn carry_out(&mut self, output: Output) {
@@ -77,6 +77,12 @@ impl<O: Outside> Loop<O> {
     }
 
     fn propose(&mut self, ticket: u64, command: Command) {
+        // The entry that disarms the cluster comes first (`concerns.rs`).
+        if matches!(command, Command::Lead { step: Step::Begin(_), .. })
+            && (self.store.doubts() || self.store.is_copy())
+        {
+            return self.work(async move { Some(Finding::Input(Input::Answered { ticket, index: None })) });
+        }
         let by = format!("member/{}", self.me);
         let proposal = Proposal { at: clock::wall(), by, command };
         let (store, metrics) = (self.store.clone(), self.metrics.clone());

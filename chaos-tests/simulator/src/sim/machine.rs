@@ -48,7 +48,9 @@ pub enum Mood {
 #[derive(Debug)]
 pub struct Machine {
     pub name: NodeId,
-    key: Key,
+    pub(super) key: Key,
+    /// Once it was sent a mark.
+    pub(super) agent: Option<super::witness::Agent>,
     pub power: bool,
     pub life: Life,
     /// Counts its starts; also its boot id.
@@ -79,6 +81,7 @@ impl Machine {
         Machine {
             name,
             key,
+            agent: None,
             power,
             life: Life::Works,
             starts: 1,
@@ -116,6 +119,10 @@ impl Machine {
         self.power && self.life == Life::Works && self.epoch == Epoch::STANDBY
     }
 
+    pub(super) fn agent_runs(&self) -> bool {
+        self.power && self.life == Life::Works
+    }
+
     /// True if nothing is wrong with it.
     pub fn is_well(&self, now: u64) -> bool {
         self.power && self.life == Life::Works && now >= self.nic_cut_until
@@ -134,6 +141,7 @@ impl Inner {
         let pause = self.dice.between(BEAT - 2_000, BEAT + 2_000);
         self.after(pause, move |inner| {
             inner.beat(&node);
+            inner.bear_witness(&node);
             inner.beat_for_ever(node);
         });
     }
@@ -167,7 +175,7 @@ impl Inner {
     }
 
     /// A datagram: late, twice, or never.
-    fn send_beat(&mut self, node: &NodeId, member: MemberId, datagram: [u8; 64]) {
+    pub(super) fn send_beat(&mut self, node: &NodeId, member: MemberId, datagram: [u8; 64]) {
         if self.is_node_cut(node, member) || self.dice.chance(self.net.loss) {
             return;
         }
@@ -190,7 +198,9 @@ impl Inner {
         if let Some(ears) = process.ears.take() {
             ears.wake();
         }
-        self.court.heard(now, node, member);
+        if !datagram.starts_with(&ha_agent::mark::HEAD) {
+            self.court.heard(now, node, member);
+        }
     }
 
     /// Whether nothing passes between a node and a member.

@@ -182,8 +182,12 @@ impl Body {
             provider_effect_max: self.setup.policy.fencing.provider_effect_max,
         });
         let heard = Arc::new(Counters::default());
-        let counters = Arc::clone(&heard);
-        let ears = Ears::of(|commands, batches| listen(world.clone(), member, commands, batches, counters));
+        let mut table = Table::new(clock::mono(), Arc::clone(&heard)).answering(me);
+        let echoes = self.setup.tends_concerns.then(|| table.witnessed(self.setup.seal.mark_key().clone()));
+        let ears = Ears::of(|commands, batches| listen(world.clone(), member, commands, batches, table));
+        if let Some(echoes) = echoes {
+            tokio::spawn(supervisor::witnesses::tend(store.clone(), ears.commands.clone(), echoes));
+        }
         let Ok(metrics) = Metrics::new("sim", member) else { return "no metrics".to_owned() };
         let (view, viewed) = watch::channel(Arc::new(View::default()));
         tokio::spawn(show(world.clone(), viewed));
@@ -335,9 +339,9 @@ async fn listen(
     member: MemberId,
     mut commands: mpsc::Receiver<Command>,
     batches: mpsc::Sender<Batch>,
-    counters: Arc<Counters>,
+    mut table: Table,
 ) -> Result<(), IngestError> {
-    let mut table = Table::new(clock::mono(), counters);
+    let mut marked_at = 0;
     let mut ticks = tokio::time::interval(EARS_TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -351,6 +355,9 @@ async fn listen(
         let ticked = tokio::select! {
             command = commands.recv() => match command {
                 Some(command) => {
+                    if let Command::Mark(_) = command {
+                        marked_at = world.with(|inner| inner.now);
+                    }
                     table.obey(command, clock::mono());
                     false
                 }
@@ -362,6 +369,9 @@ async fn listen(
         // As in the product: what has arrived comes before silence.
         for datagram in world.with(|inner| std::mem::take(&mut inner.process(member).inbox)) {
             table.datagram(&datagram, clock::mono());
+            if let Some(mark) = table.take_mark() {
+                world.with(|inner| inner.send_mark(member, &datagram, marked_at, mark));
+            }
         }
         if ticked {
             table.tick(clock::mono());

@@ -12,7 +12,7 @@
 //! simulation plays it: forms the cluster, steps the world, steps each member
 //!   world    one clock, one queue; net, disk, machine, array, outside: what members touch
 //!   member   one life: the product on a tokio runtime of its own, whose clock is paused
-//!   trouble  what each fault means; copies, inside: what only those modes have
+//!   trouble  what each fault means; copies, inside, witness: what only those modes have
 //! ../checkers judge every fact
 //! ```
 #![allow(
@@ -42,6 +42,7 @@ pub mod story;
 pub mod trace;
 pub mod trouble;
 mod upgrade;
+mod witness;
 pub mod world;
 
 pub use world::Death;

@@ -24,7 +24,7 @@ pub struct Setup {
     pub policy: Policy,
     /// Seals the inventory's secrets.
     pub seal: Seal,
-    /// Whether members act on what they find out about each other's disks.
+    /// Whether members act on what they find out about each other's disks, and make the nodes their witnesses.
     pub tends_concerns: bool,
 }
 

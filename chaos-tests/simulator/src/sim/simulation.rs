@@ -34,7 +34,7 @@ const RESTART: u64 = 1_000_000;
 const RECOVERY: u64 = 150_000;
 /// After rollbacks the members must be one cluster again, or have said what they have lost, so long after the healing, in ms.
 const SETTLING: u64 = 40_000;
-/// A cluster that has forgotten a failover is watched this long, in ms: until it has done it again.
+/// A cluster that has lost changes unnoticed is watched this long, in ms: until it has done a forgotten failover again.
 const FAILS_OVER_AGAIN: u64 = 6_000;
 
 #[derive(Debug)]
@@ -94,7 +94,10 @@ impl Simulation {
         let inventory = inventory(&seal, &script, &mut Dice::of(script.seed, "keys"));
         let setup = Setup {
             founder: MemberId(1),
-            timing: Timing::default(),
+            timing: match script.mode.is_small() {
+                true => Timing { hearing: supervisor::witnesses::HEARING, ..Timing::default() },
+                false => Timing::default(),
+            },
             snapshots: Snapshots { after_entries: script.snapshot_after, keep_entries: 10 },
             policy: script.policy.clone(),
             seal,
@@ -393,8 +396,7 @@ impl Simulation {
                 _ if !inner.court.violations.is_empty() => true,
                 Some(it) if it.is_reported() => true,
                 Some(it) if it.unreported().is_some() => inner.now >= end,
-                Some(it) if it.has_lost_a_failover() => inner.now >= watched,
-                Some(it) if it.is_forked() => true,
+                Some(it) if it.is_forked() => inner.now >= watched,
                 Some(_) | None => is_whole,
             };
             if self.world.with(is_over) {

@@ -250,6 +250,8 @@ impl Inner {
             | Fact::Copied { .. }
             | Fact::PutBack { .. }
             | Fact::InTouch { .. }
+            | Fact::Holds { .. }
+            | Fact::AgentGone { .. }
             | Fact::Asked { .. }
             | Fact::Answered { .. } => {}
         }

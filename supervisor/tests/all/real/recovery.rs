@@ -2,6 +2,7 @@
 
 use super::command_line::sh;
 use crate::daemon::{Daemon, PATIENCE, addresses, one_member};
+use ha_agent::mark::{Mark, Witness};
 use policies::MemberId;
 use reqwest::Method;
 use serde_json::{Value, json};
@@ -26,8 +27,8 @@ async fn describe_and_arm(client: &Client) {
     post(client, "/v1/arm", json!({"reason": "go"})).await;
 }
 
-/// Waits until the cluster says why it does not trust its records, then checks that it has them and can be armed.
-async fn is_unverified(client: &Client, why: &str) {
+/// Waits until the cluster says why it does not trust its records.
+async fn is_disarmed(client: &Client, why: &str) {
     let deadline = std::time::Instant::now() + PATIENCE;
     while !client.get::<Value>("/v1/verify").await.unwrap()["unverified"]
         .as_str()
@@ -36,6 +37,11 @@ async fn is_unverified(client: &Client, why: &str) {
         assert!(std::time::Instant::now() < deadline, "never {why}");
     }
     assert_eq!(client.get::<Value>("/v1/status").await.unwrap()["armed"]["armed"], false);
+}
+
+/// The same, then checks that it has its records and can be armed.
+async fn is_unverified(client: &Client, why: &str) {
+    is_disarmed(client, why).await;
     // The stored secret still opens: giving it again is no change.
     let again =
         post(client, "/v1/apply", json!({"node": [{"name": "n1", "agent_key": "ab".repeat(32)}]})).await;
@@ -94,6 +100,72 @@ async fn a_backup_and_a_copied_directory_start_disarmed() {
     is_unverified(&client, "restored from the backup").await;
 }
 
+/// Plays the agent until the member has sent a mark that `is_wanted`, and has been handed back the earlier ones.
+async fn witness(beats: &mut (u64, Witness), member: &str, is_wanted: impl Fn(Mark) -> bool) -> Mark {
+    use ha_agent::wire::{Beat, NodeTag, encode};
+    let (key, agent) =
+        (ha_agent::key::Key::new([0xab; 32]), tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap());
+    let said = policies::Heartbeat {
+        boot: policies::BootId(1),
+        epoch: policies::Epoch(0),
+        write_age: None,
+        last_gasp: None,
+    };
+    let (deadline, mut buffer) = (std::time::Instant::now() + PATIENCE, [0; 512]);
+    loop {
+        assert!(std::time::Instant::now() < deadline, "no mark came");
+        beats.0 += 1;
+        let beat = Beat { node: NodeTag::of("n1"), path: 0, sequence: beats.0, asks: false, said };
+        agent.send_to(&encode(&beat, &key), member).await.unwrap();
+        let Ok(length) = tokio::time::timeout(PATIENCE / 400, agent.recv(&mut buffer)).await else {
+            continue;
+        };
+        let datagram = &buffer[..length.unwrap()];
+        for echo in beats.1.hear(datagram, &key).unwrap_or_default() {
+            agent.send_to(&echo, member).await.unwrap();
+        }
+        if let Some(mark) = Mark::peek(datagram).filter(|mark| is_wanted(*mark)) {
+            return mark;
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_exposes_a_disk_snapshot_of_the_whole_cluster_but_no_restart_or_recovery() {
+    let dir = tempfile::tempdir().unwrap();
+    let (home, addrs, agent) = (Home::new(dir.path()), addresses(), &mut (0, Witness::default()));
+    init::init(&home, MemberId(1), "prod", addrs.clone(), jiff::Timestamp::now()).unwrap();
+    let (mut member, client) = start(&home);
+    describe_and_arm(&client).await;
+    let first = witness(agent, &addrs.heartbeat, |_| true).await;
+    member.kill().await.unwrap();
+    let file = home.store().join("raft.redb");
+    let snapshot = std::fs::read(&file).unwrap();
+
+    let is_armed =
+        async |client: &Client| client.get::<Value>("/v1/status").await.unwrap()["armed"]["armed"] == true;
+    let (mut member, client) = start(&home);
+    let lost = witness(agent, &addrs.heartbeat, |mark| mark.run != first.run).await;
+    assert!(is_armed(&client).await);
+    member.kill().await.unwrap();
+
+    // In place, so that the file keeps its creation time.
+    std::fs::write(&file, &snapshot).unwrap();
+    let (mut member, client) = start(&home);
+    let found = witness(agent, &addrs.heartbeat, |mark| mark.run != lost.run).await;
+    is_disarmed(&client, "rolled back").await;
+    member.kill().await.unwrap();
+
+    std::fs::write(&file, &snapshot).unwrap();
+    sh(dir.path(), "ha recover --dir .").await.unwrap();
+    let (_member, client) = start(&home);
+    witness(agent, &addrs.heartbeat, |mark| mark.run != found.run).await;
+    is_disarmed(&client, "recovered from m1").await;
+    // The node is a spare that runs.
+    post(&client, "/v1/arm?force=true", json!({"reason": "verified"})).await;
+    assert!(is_armed(&client).await);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_agent_is_told_where_a_new_member_listens() {
     use ha_agent::wire::{Beat, NodeTag, encode};
@@ -122,7 +194,8 @@ async fn an_agent_is_told_where_a_new_member_listens() {
         let beat = Beat { node: NodeTag::of("n1"), path: 0, sequence, asks: false, said };
         agent.send_to(&encode(&beat, &key), &first.heartbeat).await.unwrap();
         if let Ok(length) = tokio::time::timeout(PATIENCE / 400, agent.recv(&mut buffer)).await {
-            let roster = ha_agent::roster::Roster::verify(&buffer[..length.unwrap()], &key).unwrap();
+            let roster =
+                ha_agent::roster::Roster::verify(&buffer[..length.unwrap()], &key).unwrap_or_default();
             if roster.members.get(&MemberId(2)) == Some(&second.heartbeat.parse().ok()) {
                 return;
             }

@@ -1,0 +1,56 @@
+//! Members' marks on their way to the nodes, and the agents' real memory of them. Only the small modes send any.
+
+use super::world::{Datagram, Inner};
+use checkers::Fact;
+use ha_agent::mark::Witness;
+use ha_agent::wire::{NodeTag, peek_tag};
+use policies::{MemberId, NodeId};
+
+/// What lives and dies with an agent's process.
+#[derive(Debug)]
+pub(super) struct Agent {
+    /// The start of its machine.
+    start: u64,
+    witness: Witness,
+    /// Marks in its socket: from which process, and since when that has had it.
+    unread: Vec<(MemberId, u64, Datagram)>,
+}
+
+impl Inner {
+    /// A member replies to `heartbeat` with the mark that it has had since `made`.
+    pub(super) fn send_mark(&mut self, host: MemberId, heartbeat: &Datagram, made: u64, mark: Datagram) {
+        let mut nodes = self.machines.keys();
+        let sender = nodes.find(|node| peek_tag(heartbeat) == Ok(NodeTag::of(node.as_str()))).cloned();
+        let Some(node) = sender.filter(|_| self.process(host).is_up()) else { return };
+        if self.is_node_cut(&node, host) || self.dice.chance(self.net.loss) {
+            return;
+        }
+        let late = if self.dice.chance(5) { self.dice.between(0, 800_000) } else { 0 };
+        let delay = self.dice.between(100, 2_000) + late;
+        self.after(delay, move |inner| {
+            let machine = inner.machine(&node);
+            if machine.agent_runs() {
+                let new = Agent { start: machine.starts, witness: Witness::default(), unread: vec![] };
+                machine.agent.get_or_insert(new).unread.push((host, made, mark));
+            }
+        });
+    }
+
+    /// As in the product, an agent reads its socket once for each heartbeat.
+    pub(super) fn bear_witness(&mut self, node: &NodeId) {
+        let machine = self.machine(node);
+        let Some(mut agent) = machine.agent.take() else { return };
+        if !machine.agent_runs() || machine.starts != agent.start {
+            return self.fact(Fact::AgentGone { node: node.clone() });
+        }
+        let key = machine.key.clone();
+        for (host, made, mark) in std::mem::take(&mut agent.unread) {
+            self.fact(Fact::Holds { node: node.clone(), host, made });
+            let to = self.at_address(self.member_of(host));
+            for echo in agent.witness.hear(&mark, &key).unwrap_or_default() {
+                self.send_beat(node, to, echo);
+            }
+        }
+        self.machine(node).agent = Some(agent);
+    }
+}
