@@ -80,8 +80,8 @@ lab-bench: tools build ## Measure failovers of real machines, to cold and to hot
 lab-soak: tools build ## Let a real machine's instance fail over again and again; no write may be lost or doubled (root; FAILOVERS=30)
 	@target/release/lab soak --failovers $(FAILOVERS)
 
-lab-inside: tools build ## Three real machines and a spare with the members inside the instances: hang, drain, power cut (root)
-	@target/release/lab inside
+lab-inside: tools build ## Three real machines and a spare with the members inside the instances (root): TRIALS="power-cut", default: all
+	@target/release/lab inside $(TRIALS)
 
 lab-down: ## End the lab that is up
 	@target/release/lab down

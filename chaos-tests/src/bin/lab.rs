@@ -55,7 +55,11 @@ enum Verb {
         failovers: usize,
     },
     /// Bring it up with the members inside three instances, let things go wrong, take it down
-    Inside,
+    Inside {
+        /// Which trials, in this order
+        #[arg(default_values = ["leader-hangs", "leader-drained", "power-cut"])]
+        trials: Vec<lab::inside::Trial>,
+    },
     /// End the lab that is up
     Down,
 }
@@ -76,7 +80,7 @@ fn run(cli: &Cli) -> Result<()> {
     runtime.block_on(command::until_stopped(matches!(cli.verb, Verb::Up), async {
         let tell = |what: &str| say(&format!("  {what}"));
         let mut lab = match cli.verb {
-            Verb::Inside => Lab::build_inside(&home, &tell).await?,
+            Verb::Inside { .. } => Lab::build_inside(&home, &tell).await?,
             Verb::Up
             | Verb::Demo
             | Verb::Test { .. }
@@ -93,7 +97,7 @@ fn run(cli: &Cli) -> Result<()> {
             }
             Verb::Bench { runs } => lab::bench(&lab, *runs, &say).await.map_err(Into::into),
             Verb::Soak { failovers } => lab::soak(&mut lab, *failovers, &say).await.map_err(Into::into),
-            Verb::Inside => lab::inside::test(&mut lab, &say).await.map_err(Into::into),
+            Verb::Inside { trials } => lab::inside::test(&mut lab, trials, &say).await.map_err(Into::into),
             Verb::Down => Ok(()),
         };
         lab.end().await?;

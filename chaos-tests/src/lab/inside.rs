@@ -13,21 +13,35 @@ use crate::demo::DemoError;
 use crate::demo::tally::Tally;
 use crate::demo::wait::Look;
 use crate::rack::Fault;
+use clap::ValueEnum;
 use policies::{Event, causes};
 use supervisor::api::answers::{MemberLine, Status};
 
-/// Runs all trials in a lab of [`Lab::build_inside`], a line for each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Trial {
+    /// All processors of the leader's node stand still
+    LeaderHangs,
+    /// An operator drains the leader's node
+    LeaderDrained,
+    /// Everything loses its power, and the three servers are switched on again
+    PowerCut,
+}
+
+/// Runs these in a lab of [`Lab::build_inside`], a line for each; before each everything is made whole.
 ///
 /// # Errors
 /// [`DemoError::DidNotHold`] if one of them did not hold; the lab itself stops the rest.
-pub async fn test(lab: &mut Lab, tell: &dyn Fn(&str)) -> Result<(), DemoError> {
+pub async fn test(lab: &mut Lab, trials: &[Trial], tell: &dyn Fn(&str)) -> Result<(), DemoError> {
     let mut tally = Tally::new(tell);
-    tally.run("leader-hangs", leader_hangs(lab)).await;
-    lab.repair().await?;
-    tally.run("leader-drained", leader_drained(lab)).await;
-    lab.repair().await?;
-    tally.run("power-cut", power_cut(lab)).await;
-    lab.check()?;
+    for trial in trials {
+        lab.repair().await?;
+        match trial {
+            Trial::LeaderHangs => tally.run("leader-hangs", leader_hangs(lab)).await,
+            Trial::LeaderDrained => tally.run("leader-drained", leader_drained(lab)).await,
+            Trial::PowerCut => tally.run("power-cut", power_cut(lab)).await,
+        }
+        lab.check()?;
+    }
     tally.end(&lab.dir)
 }
 

@@ -61,27 +61,14 @@ impl Lab {
         tell("web-1 to web-3 on node-1 to node-3: they start from the network");
         let files = hardware.start_instances(home, first_script()).await?;
         for number in 1..=INSIDE.instances {
-            let console = home.dir().join(format!("rack/machines/node-{number}/console"));
-            until_every(
-                EMULATED.look_every,
-                &format!("web-{number} to start"),
-                PATIENCE,
-                &console,
-                async || {
-                    Ok(match shell(number, "true", "").await {
-                        Ok(_) => Look::There(()),
-                        Err(error) => Look::NotYet(causes(&error)),
-                    })
-                },
-            )
-            .await?;
+            insist(home, number, "true").await?;
         }
-        play(&guide.start, tell).await?;
+        play(home, &guide.start, tell).await?;
         let (storage, machines) = (&hardware.storage, &hardware.machines);
         let inventory = guide.inventory(machines, INSIDE.instances, &storage.ca, &storage.token);
         shell(1, "cat > inventory.toml", &inventory).await?;
         shell(1, TIMES, "").await?;
-        play(&guide.arm, tell).await?;
+        play(home, &guide.arm, tell).await?;
         let dir = home.room("members")?;
         fetch_credentials(&home.room("members/m1")?).await?;
         let seats = (1..=INSIDE.instances).map(|number| (MemberId(number.into()), seat(number))).collect();
@@ -141,10 +128,14 @@ fn first_script() -> String {
     )
 }
 
-async fn play(commands: &[String], tell: &dyn Fn(&str)) -> Result<(), DemoError> {
+async fn play(home: &Home, commands: &[String], tell: &dyn Fn(&str)) -> Result<(), DemoError> {
     for command in commands {
         tell(&format!("web-1# {command}"));
-        let said = shell(1, command, "").await?;
+        let said = match command.as_str() {
+            // It fails until every BMC has passed its check, and a busy guest often misses the first answers.
+            "hactl status" => insist(home, 1, command).await?,
+            _ => shell(1, command, "").await?,
+        };
         said.lines().filter(|line| !line.is_empty()).for_each(|line| tell(&format!("    {line}")));
     }
     Ok(())
@@ -156,6 +147,19 @@ async fn fetch_credentials(dir: &Path) -> Result<(), DemoError> {
         write_secret(&dir.join(file), &shell(1, &format!("cat /var/lib/ha/{file}"), "").await?)?;
     }
     Ok(())
+}
+
+/// Repeats a command until it succeeds, in an instance that is still on its first machine.
+async fn insist(home: &Home, instance: u8, command: &str) -> Result<String, DemoError> {
+    let console = home.dir().join(format!("rack/machines/node-{instance}/console"));
+    let what = format!("`{command}` to succeed in web-{instance}");
+    until_every(EMULATED.look_every, &what, PATIENCE, &console, async || {
+        Ok(match shell(instance, command, "").await {
+            Ok(said) => Look::There(said),
+            Err(error) => Look::NotYet(causes(&error)),
+        })
+    })
+    .await
 }
 
 /// Runs a command in an instance, and returns what it said (`chaos-tests/lab/guest/inside/sshd`).
