@@ -77,6 +77,8 @@ enum Refused {
     Frame(#[from] crate::frame::BadFrame),
     #[error("vote refused: {0}")]
     Closed(#[from] crate::gate::Closed),
+    #[error("the entries do not follow each other without a gap")]
+    Gap,
     #[error("received a snapshot chunk at offset {found}, expected {expected}")]
     Piece { expected: u64, found: u64 },
     #[error("the snapshot is larger than {SNAPSHOT_BYTES_MAX} bytes")]
@@ -267,6 +269,12 @@ impl Session<'_> {
 
     async fn append(&mut self, mut append: Append) -> Result<Appended, Refused> {
         self.must_be_of_peer(append.vote)?;
+        // A leader can purge entries that a replication task is about to read. openraft 0.9.25 then sends what is left, and its
+        // follower would store that behind a hole.
+        let first = append.previous.map_or(0, |id| id.index.saturating_add(1));
+        if !append.entries.iter().zip(first..=u64::MAX).all(|(entry, index)| entry.id.index == index) {
+            return Err(Refused::Gap);
+        }
         self.service.acquaintances.standing.admit_append(&append)?;
         self.led = Some(append.vote);
         // An old copy could give a deposed leader its quorum back. The core still learns of the leader, or it would campaign.
