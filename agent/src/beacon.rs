@@ -134,14 +134,18 @@ impl Beacon {
     pub fn hear(&mut self) -> Vec<(MemberId, Mono)> {
         let (mut heard, mut echoes_left) = (vec![], ECHOES_AT_ONCE_MAX);
         let mut buffer = [0; ROSTER_BYTES_MAX + 1];
-        for socket in self.paths.iter().filter_map(|way| way.socket.as_ref()) {
+        for (way, socket) in self.paths.iter().filter_map(|way| Some((way, way.socket.as_ref()?))) {
             for _ in 0..ANSWERS_AT_ONCE_MAX {
                 // Nothing is left, or the path is broken; sending will tell.
                 let Ok((length, from)) = socket.recv_from(&mut buffer) else { break };
                 let datagram = buffer.get(..length).unwrap_or_default();
                 if let Some(answer) = answer::verify(datagram, &self.key) {
                     heard.push(answer);
-                } else if let Some(echoes) = self.witness.hear(datagram, &self.key) {
+                } else if let Some(echoes) = self
+                    .witness
+                    .hear(datagram, &self.key)
+                    .or_else(|| self.witness.answer(datagram).filter(|_| way.config.members.contains(&from)))
+                {
                     for echo in echoes.iter().take(echoes_left) {
                         echoes_left -= 1;
                         // The member's next mark gets it again.

@@ -15,6 +15,9 @@
 //!
 //! An agent checks the second code and returns the datagram unchanged; a member checks the first. So a node cannot invent a
 //! mark, and a recording can only tell the truth again.
+//!
+//! An old copy may not know a node, or its key. It sends a *question*: its mark, with a key of zeros in place of the node's. Anybody
+//! can make one, so an agent keeps nothing of it, and answers it only to the address of a member.
 
 use crate::config::MEMBERS_MAX;
 use crate::key::Key;
@@ -23,6 +26,7 @@ use subtle::ConstantTimeEq;
 use vocabulary::MemberId;
 
 pub const HEAD: [u8; 8] = *b"HAM\x01\0\0\0\0";
+const NO_KEY: [u8; 32] = [0; 32];
 const CONTEXT: &str = "ha-agent marks of members version 1";
 /// Runs of one member that an agent remembers. Lower: an old copy that restarts in a loop could displace the proof. Higher: more
 /// datagrams go back for each mark.
@@ -48,6 +52,10 @@ impl Mark {
         bytes.extend(mac_of(&bytes, members));
         bytes.extend(node_code(&bytes, node));
         bytes.try_into().unwrap_or([0; BEAT_BYTES])
+    }
+
+    pub fn question(&self, members: &Key) -> Datagram {
+        self.encode(members, &Key::new(NO_KEY))
     }
 
     /// The mark, if a member made it, for whichever node.
@@ -76,16 +84,11 @@ impl Witness {
     /// Keeps a mark that was made for this node, and returns those to send back: of the member's other runs, and a later one of
     /// this run, which a snapshot with memory has forgotten. It does so every time, because an echo may be lost.
     pub fn hear(&mut self, datagram: &[u8], node: &Key) -> Option<Vec<Datagram>> {
-        let mark = Mark::peek(datagram)?;
-        let (signed, code) = datagram.split_last_chunk::<MAC_BYTES>()?;
-        if !bool::from(node_code(signed, node).ct_eq(code)) {
-            return None;
-        }
+        let mark = addressed(datagram, node)?;
         let new = (mark, Datagram::try_from(datagram).ok()?);
         let place = self.members.iter().position(|(member, _)| *member == mark.member);
         let mut runs = place.map(|place| self.members.remove(place).1).unwrap_or_default();
-        let others = runs.iter().filter(|(kept, _)| kept.run != mark.run || kept.step > mark.step);
-        let echoes = others.map(|(_, datagram)| *datagram).collect();
+        let echoes = others(&runs, mark);
         match runs.iter_mut().find(|(kept, _)| kept.run == mark.run) {
             Some(kept) if kept.0.step < mark.step => *kept = new,
             Some(_) => {}
@@ -102,6 +105,23 @@ impl Witness {
         self.members.push((mark.member, runs));
         Some(echoes)
     }
+
+    /// The same for a question.
+    pub fn answer(&self, datagram: &[u8]) -> Option<Vec<Datagram>> {
+        let mark = addressed(datagram, &Key::new(NO_KEY))?;
+        let runs = self.members.iter().find(|(member, _)| *member == mark.member);
+        Some(runs.map(|(_, runs)| others(runs, mark)).unwrap_or_default())
+    }
+}
+
+fn addressed(datagram: &[u8], node: &Key) -> Option<Mark> {
+    let (signed, code) = datagram.split_last_chunk::<MAC_BYTES>()?;
+    Mark::peek(datagram).filter(|_| bool::from(node_code(signed, node).ct_eq(code)))
+}
+
+fn others(runs: &[(Mark, Datagram)], mark: Mark) -> Vec<Datagram> {
+    let others = runs.iter().filter(|(kept, _)| kept.run != mark.run || kept.step > mark.step);
+    others.map(|(_, datagram)| *datagram).collect()
 }
 
 #[cfg(test)]
@@ -145,6 +165,17 @@ mod tests {
             tell(witness, 100 + run, 1, 1);
         }
         assert_eq!(witness.members.len(), MEMBERS_MAX);
+    }
+
+    #[test]
+    fn a_question_is_answered_and_not_kept() {
+        let ((members, node), witness) = (keys(), &mut Witness::default());
+        tell(witness, 1, 7, 9);
+        let question = Mark { member: MemberId(1), run: 8, step: 99 }.question(&members);
+        assert_eq!(witness.hear(&question, &node), None);
+        let echoes = witness.answer(&question).unwrap();
+        assert_eq!(Vec::from_iter(echoes.iter().map(|echo| Mark::verify(echo, &members).unwrap().step)), [9]);
+        assert_eq!(tell(witness, 1, 9, 1), [(7, 9)]);
     }
 
     proptest! {

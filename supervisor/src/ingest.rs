@@ -4,7 +4,7 @@
 //! watch table here, for less than 1 µs of CPU time each, and only changes go out.
 //! What it never does: no judgement, no task for a node, no answer to a datagram but to a heartbeat that wants one and
 //! passes every test ([`answer`]), and now and then the list of members (`roster.rs`) or a mark (`marks.rs`).
-//! A datagram that fails any test moves a counter and nothing else.
+//! A datagram that fails any test moves a counter and nothing else, except that the first few may get a question (`marks.rs`).
 //!
 //! Replay. A beat counts only if its sequence is above the newest of its life. The sequence is one for all paths, so
 //! the copy over the second path is the *same* sequence (a duplicate, as it should be, which shows only that this path
@@ -372,13 +372,18 @@ impl Table {
         }
         let counters = &self.counters;
         let Ok(tag) = peek_tag(datagram) else { return count(&counters.malformed) };
-        let Some(slot) = self.slots.get(&tag).copied() else { return count(&counters.unknown_node) };
-        let Some(Some(peer)) = self.peers.get_mut(slot.0 as usize) else {
+        let slot = self.slots.get(&tag).copied();
+        let Some((slot, Some(Some(peer)))) = slot.map(|slot| (slot, self.peers.get_mut(slot.0 as usize)))
+        else {
+            self.marks.iter_mut().for_each(marks::Marks::ask_stranger);
             return count(&counters.unknown_node);
         };
         let beat = match verify(datagram, &peer.key) {
             Ok(beat) => beat,
-            Err(WireError::WrongMac) => return count(&counters.bad_mac),
+            Err(WireError::WrongMac) => {
+                self.marks.iter_mut().for_each(marks::Marks::ask_stranger);
+                return count(&counters.bad_mac);
+            }
             Err(
                 WireError::Length { .. } | WireError::Magic | WireError::Version { .. } | WireError::Fields,
             ) => return count(&counters.malformed),

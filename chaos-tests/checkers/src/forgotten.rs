@@ -73,6 +73,12 @@ impl Checker for Forgotten {
             Fact::Sent { member, deed, .. } if self.disks.are_all_files() => {
                 return Err(format!("{member} sent `{deed}`, although all members came back from files"));
             }
+            // A decision alone does no harm, and a leader may have proposed it before the rollback.
+            Fact::Sent { member, deed, .. }
+                if self.is_forked() && !self.is_reported && self.are_most_witnessed() =>
+            {
+                return Err(format!("{member} sent `{deed}`, although agents can expose most members"));
+            }
             _ => {}
         }
         Ok(())
@@ -203,12 +209,8 @@ impl Forgotten {
         }
     }
 
-    /// No failover may begin for a node that no member has heard since it started, while a spare runs its instance; nor any
-    /// before a loss is reported that agents can prove of most members.
+    /// No failover may begin for a node that no member has heard since it started, while a spare runs its instance.
     fn begun(&self, scene: &Scene, host: MemberId, decision: &Decision) -> Result<(), String> {
-        if !self.is_reported && self.are_most_witnessed() {
-            return Err(format!("{} is failed over, although agents can expose most members", decision.from));
-        }
         let Some((_, state)) = self.lives.get(&host).filter(|_| decision.cause != Cause::Ordered) else {
             return Ok(());
         };

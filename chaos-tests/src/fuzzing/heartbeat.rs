@@ -158,7 +158,9 @@ impl Bench {
             assert_eq!(mark.member, ME, "the mark of another member");
             assert_eq!(self.echoes.borrow_and_update().get(&mark.run), Some(&mark.step));
         }
-        assert!(self.table.take_mark().is_none() || accepted, "a mark for what did not count");
+        if let Some(reply) = self.table.take_mark().filter(|_| !accepted) {
+            assert!(self.witness.answer(&reply).is_some(), "more than a question for what did not count");
+        }
         for echo in self.witness.hear(datagram, &key(0)).unwrap_or_default() {
             let [echoed, heard] = [&echo[..], datagram].map(|it| Mark::peek(it).expect("a mark"));
             assert!(echoed.member == heard.member && echoed != heard, "an echo that proves nothing");

@@ -13,8 +13,13 @@ use tokio::sync::watch;
 
 /// Nodes that get each new mark. Lower: all of them may be down when it counts. Higher: more datagrams while the log grows.
 const WITNESSES_MAX: usize = 16;
+/// A node's first heartbeats that each get the mark: all that arrive within `witnesses::HEARING`, because a datagram may be lost.
+const ASKED_AT_FIRST: u64 = 4;
 /// A node whose sequence, its uptime in ns, leaps this far is asked again: this process may have resumed from a snapshot with memory.
 const LEAP: u64 = 10_000_000_000;
+/// Questions of one process to nodes that it does not know. Lower: all may go to agents that saw nothing. Higher: a false sender
+/// address draws more datagrams.
+const QUESTIONS_MAX: usize = 256;
 /// Runs whose marks wait for the store; those with the lowest steps go first. Agents keep only a few.
 const RUNS_MAX: usize = 256;
 
@@ -26,6 +31,7 @@ pub(super) struct Marks {
     current: Option<Mark>,
     /// Nodes that have got it.
     told: usize,
+    questions: usize,
     due: Option<Datagram>,
     echoes: watch::Sender<BTreeMap<u64, u64>>,
 }
@@ -35,12 +41,21 @@ impl Marks {
         (self.current, self.told) = (Some(mark), 0);
     }
 
+    /// This disk may be older than the sender of a heartbeat that cannot be proven, or than its key.
+    pub(super) fn ask_stranger(&mut self) {
+        if let Some(mark) = self.current.filter(|_| self.questions < QUESTIONS_MAX) {
+            self.questions = self.questions.saturating_add(1);
+            self.due = Some(mark.question(&self.key));
+        }
+    }
+
     /// Takes up an authentic heartbeat that is newer than `peer.newest`, and counted in `peer.beats`.
     pub(super) fn consider(&mut self, beat: &Beat, peer: &mut Peer) {
         let Some(mark) = self.current else { return };
         let has_leapt = peer.newest.is_some_and(|(_, last)| beat.sequence.saturating_sub(last) >= LEAP);
         let is_new = peer.marked != Some(mark.step);
-        if is_new && self.told < WITNESSES_MAX || peer.marked.is_none() || peer.is_due() || has_leapt {
+        let is_asked = peer.marked.is_none() || peer.beats <= ASKED_AT_FIRST || peer.is_due() || has_leapt;
+        if is_asked || is_new && self.told < WITNESSES_MAX {
             self.told = self.told.saturating_add(usize::from(is_new));
             peer.marked = Some(mark.step);
             self.due = Some(mark.encode(&self.key, &peer.key));
@@ -59,7 +74,7 @@ impl Table {
     /// From now on marks are handed out and taken back, under this key of the members.
     pub fn witnessed(&mut self, key: Key) -> Echoes {
         let (echoes, receiver) = watch::channel(BTreeMap::new());
-        self.marks = Some(Marks { key, current: None, told: 0, due: None, echoes });
+        self.marks = Some(Marks { key, current: None, told: 0, questions: 0, due: None, echoes });
         receiver
     }
 
@@ -125,7 +140,21 @@ mod tests {
             };
             names.iter().filter(is_told).count()
         });
-        assert_eq!(told, [0, 100, 0, 100, WITNESSES_MAX, 0, 100]);
+        assert_eq!(told, [0, 100, 100, 100, WITNESSES_MAX, 0, 100]);
+    }
+
+    #[test]
+    fn only_the_first_unknown_nodes_are_asked() {
+        let mut table = Table::new(Mono(0), Default::default());
+        let _echoes = table.witnessed(Key::new([2; 32]));
+        table.obey(Command::Mark(mark(1, 1)), Mono(0));
+        let said = Heartbeat { boot: BootId(1), epoch: Epoch(0), write_age: None, last_gasp: None };
+        let beat = Beat { node: NodeTag::of("new"), path: 0, sequence: 1, asks: false, said };
+        let asked = (0..2 * QUESTIONS_MAX).filter_map(|_| {
+            table.datagram(&encode(&beat, &Key::new([1; 32])), Mono(0));
+            table.take_mark()
+        });
+        assert_eq!(Vec::from_iter(asked), [mark(1, 1).question(&Key::new([2; 32])); QUESTIONS_MAX]);
     }
 
     #[test]

@@ -45,9 +45,12 @@ impl Inner {
         }
         let key = machine.key.clone();
         for (host, made, mark) in std::mem::take(&mut agent.unread) {
-            self.fact(Fact::Holds { node: node.clone(), host, made });
+            let kept = agent.witness.hear(&mark, &key);
+            if kept.is_some() {
+                self.fact(Fact::Holds { node: node.clone(), host, made });
+            }
             let to = self.at_address(self.member_of(host));
-            for echo in agent.witness.hear(&mark, &key).unwrap_or_default() {
+            for echo in kept.or_else(|| agent.witness.answer(&mark)).unwrap_or_default() {
                 self.send_beat(node, to, echo);
             }
         }

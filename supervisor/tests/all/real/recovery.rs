@@ -121,7 +121,9 @@ async fn witness(beats: &mut (u64, Witness), member: &str, is_wanted: impl Fn(Ma
             continue;
         };
         let datagram = &buffer[..length.unwrap()];
-        for echo in beats.1.hear(datagram, &key).unwrap_or_default() {
+        // Until the member has loaded its nodes, it sends only questions, which an agent does not keep.
+        let Some(echoes) = beats.1.hear(datagram, &key) else { continue };
+        for echo in echoes {
             agent.send_to(&echo, member).await.unwrap();
         }
         if let Some(mark) = Mark::peek(datagram).filter(|mark| is_wanted(*mark)) {
