@@ -69,7 +69,7 @@ async fn one(home: &Home, kind: Kind, room: &str) -> Result<Findings, DemoError>
 fn in_short(findings: &Findings) -> String {
     let proof = findings.failovers.first().map_or("none", |failover| failover.proof_text.as_str());
     format!(
-        "{} resumes at write {} after {}; proof: {}",
+        "{} resumes on {} after {}; proof: {}",
         findings.victim.instance,
         findings.placed.node,
         moment(Moments::of(findings).back),

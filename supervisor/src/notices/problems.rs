@@ -104,12 +104,13 @@ pub(super) fn of_cluster(
     }
     for (name, record) in state.nodes.iter().filter(|(_, record)| record.maintenance.is_none()) {
         if let Some(why) = &record.withheld {
-            node(
-                WITHHELD,
-                name,
-                &format!("has failed, but its failover is blocked ({})", word(why)),
-                "explain",
-            );
+            let has_failed = matches!(record.verdict, policies::Verdict::Failed(_));
+            let what = if has_failed {
+                "has failed, but its failover"
+            } else {
+                "is to be moved or fenced, but that"
+            };
+            node(WITHHELD, name, &format!("{what} is blocked ({})", word(why)), "explain");
         }
         if matches!(record.state, NodeState::Quarantined { .. }) {
             node(QUARANTINED, name, "is quarantined until it is repaired and released", "explain");
