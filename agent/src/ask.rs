@@ -22,6 +22,8 @@ Usage:
   ha-agent gasp --panic --config FILE      report a kernel panic (for a crash kernel's hook)
   ha-agent gasp --shutdown --config FILE   report that the system is shutting down
   ha-agent check --config FILE             check the configuration and its watchdog devices, send nothing
+  ha-agent disk enable [--config FILE]     mirror the system disk onto a volume from the next restart on; needs [disk] in FILE
+  ha-agent disk disable                    stop that at the next restart
   ha-agent inventory                       print this node's hardware as a [node.capabilities] table
   ha-agent --help | --version
 ";
@@ -36,6 +38,19 @@ pub enum Ask {
     Gasp(LastGasp, PathBuf),
     Check(PathBuf),
     Inventory,
+    Disk(DiskVerb, PathBuf),
+}
+
+/// Only the first two are for people; the hooks and the unit that `Enable` installs use the others.
+#[derive(Debug, PartialEq, Eq)]
+pub enum DiskVerb {
+    Enable,
+    Disable,
+    /// Print the configuration for the RAM disk.
+    Config,
+    Start,
+    Guard,
+    Unguarded,
 }
 
 impl Ask {
@@ -49,6 +64,9 @@ impl Ask {
                 "--help" | "-h" | "help" => return Ok(Ask::Help),
                 "--version" | "-V" => return Ok(Ask::Version),
                 "join" if verb.is_none() && file.is_none() && gasp.is_none() => return join(rest),
+                "disk" if verb.is_none() && file.is_none() && gasp.is_none() => {
+                    return disk(&Vec::from_iter(rest));
+                }
                 "--config" => file = Some(PathBuf::from(rest.next().ok_or("--config needs a file")?)),
                 "--panic" => gasp = Some(LastGasp::Panic),
                 "--shutdown" => gasp = Some(LastGasp::Shutdown),
@@ -56,7 +74,7 @@ impl Ask {
                 unknown => return Err(format!("unknown argument {unknown:?}")),
             }
         }
-        let verb = verb.ok_or("give a command: join, run, spare, gasp, check or inventory")?;
+        let verb = verb.ok_or("give a command: join, run, spare, gasp, check, disk or inventory")?;
         if verb == "inventory" {
             let alone = file.is_none() && gasp.is_none();
             return if alone { Ok(Ask::Inventory) } else { Err("inventory takes no other arguments".into()) };
@@ -71,6 +89,25 @@ impl Ask {
             (verb, _) => Err(format!("{verb} takes no --panic or --shutdown")),
         }
     }
+}
+
+fn disk(words: &[&str]) -> Result<Ask, String> {
+    let (verb, file) = match words {
+        _ if words.contains(&"--help") || words.contains(&"-h") => return Ok(Ask::Help),
+        [verb] => (*verb, "/etc/ha-agent/agent.toml"),
+        [verb, "--config", file] | ["--config", file, verb] => (*verb, *file),
+        _ => ("", ""),
+    };
+    let verb = match verb {
+        "enable" => DiskVerb::Enable,
+        "disable" => DiskVerb::Disable,
+        "config" => DiskVerb::Config,
+        "start" => DiskVerb::Start,
+        "guard" => DiskVerb::Guard,
+        "unguarded" => DiskVerb::Unguarded,
+        _ => return Err("write `disk enable [--config FILE]` or `disk disable`".into()),
+    };
+    Ok(Ask::Disk(verb, file.into()))
 }
 
 /// Its errors quote no argument, because a misplaced one may be the code.

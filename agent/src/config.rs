@@ -5,6 +5,7 @@
 
 mod watchdog;
 
+use crate::disk::settings::DiskConfig;
 use crate::key::Key;
 use crate::wire::boot_id_of;
 use serde::{Deserialize, Deserializer};
@@ -48,9 +49,10 @@ pub struct Config {
     pub write_probe: Option<WriteProbe>,
     /// Whether it tells its hardware.
     pub inventory: bool,
-    /// The members' boot services, for a hot spare.
+    /// The members' boot services, for a hot spare and a disk's guard.
     pub boot_services: Vec<HttpUrl>,
     pub watchdog: Option<WatchdogConfig>,
+    pub disk: Option<DiskConfig>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -142,6 +144,7 @@ struct Raw {
     #[serde(default)]
     boot_services: Vec<HttpUrl>,
     watchdog: Option<watchdog::RawWatchdog>,
+    disk: Option<DiskConfig>,
 }
 
 fn key_from_hex<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Key>, D::Error> {
@@ -185,6 +188,7 @@ impl Config {
         let watchdog =
             raw.watchdog.map(|section| section.check(&raw.paths, interval, raw.write_probe.is_some()));
         let watchdog = watchdog.transpose().map_err(whole)?;
+        raw.disk.iter().try_for_each(DiskConfig::check).map_err(whole)?;
         let key_file = raw.key_file.clone().unwrap_or_else(|| file.to_owned());
         let key = match (raw.key, raw.key_file) {
             (Some(key), None) => key,
@@ -221,6 +225,7 @@ impl Config {
             inventory: raw.inventory.unwrap_or(true),
             boot_services: raw.boot_services,
             watchdog,
+            disk: raw.disk,
         })
     }
 }

@@ -1,16 +1,18 @@
 //! The agent's process: reads its arguments, paces the heartbeats, says farewell.
 //!
 //! Why it exists: a small static binary that a node can run with nothing else installed.
-//! What it never does: `join` aside, it does not fork, obey anybody but its signals and its boot service, or write anything but
+//! What it never does: `join` and `disk` aside, it does not fork, obey anybody but its signals and its boot service, or write anything but
 //! lines on its standard error, and food for its watchdogs.
 
-use ha_agent::ask::{Ask, HELP};
+use ha_agent::ask::{Ask, DiskVerb, HELP};
 use ha_agent::beacon::Beacon;
 use ha_agent::config::{Config, EpochSource};
+use ha_agent::disk::{enable, guard::Guard, settings, start};
 use ha_agent::hardware::Hardware;
 use ha_agent::kexec;
 use ha_agent::standby::{self, News, Standby};
 use ha_agent::watchdog::{self, Watchdog};
+use ha_agent::watched::Watched;
 use ha_agent::wire::NodeTag;
 use nix::sys::signal::{SigSet, Signal};
 use std::env::consts::ARCH;
@@ -19,6 +21,7 @@ use std::fmt;
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 use vocabulary::{Epoch, LastGasp};
@@ -42,6 +45,7 @@ fn main() -> ExitCode {
         }),
         Ok(Ask::Check(file)) => check(&file),
         Ok(Ask::Inventory) => print(&Hardware::look(Path::new("/"), ARCH).to_document()),
+        Ok(Ask::Disk(verb, file)) => disk(&verb, &file),
         Err(wrong) => {
             say(format_args!("{wrong}\n\n{HELP}"));
             return ExitCode::from(2);
@@ -95,7 +99,35 @@ fn run(file: &Path) -> Result<(), Box<dyn Error>> {
     let signals = block()?;
     let (pass_on, events) = mpsc::channel();
     pass_on_signals(signals, pass_on.clone())?;
-    live(read(file)?, &events, pass_on)
+    live(read(file)?, &events, pass_on, drop)
+}
+
+fn disk(verb: &DiskVerb, file: &Path) -> Result<(), Box<dyn Error>> {
+    match verb {
+        DiskVerb::Enable => Ok(enable::enable(file, &mut io::stdout())?),
+        DiskVerb::Disable => Ok(enable::disable(&mut io::stdout())?),
+        DiskVerb::Config => print(&settings::self_contained(file)?),
+        DiskVerb::Start => Ok(start::start()?),
+        DiskVerb::Guard => guard(),
+        DiskVerb::Unguarded => Ok(enable::unguarded(file)?),
+    }
+}
+
+/// Guards the local disk, and sends the node's heartbeats: the system's own agent would stand still with that disk.
+fn guard() -> Result<(), Box<dyn Error>> {
+    let signals = block()?;
+    let settled = start::settle()?;
+    let guard = Guard::assemble(&settled)?;
+    let config = Config { epoch: EpochSource::Fixed(guard.epoch()), ..settled.config };
+    let ((pass_on, events), (hand_over, watched)) = (mpsc::channel(), mpsc::channel::<Arc<Watched>>());
+    pass_on_signals(signals, pass_on.clone())?;
+    let beat = move || {
+        if let Err(error) = live(config, &events, pass_on, |watched| drop(hand_over.send(watched))) {
+            say(format_args!("heartbeats have stopped: {error}"));
+        }
+    };
+    std::thread::Builder::new().name("heartbeats".into()).spawn(beat)?;
+    match guard.watch(&*watched.recv()?)? {}
 }
 
 /// Waits for an instance as a hot spare.
@@ -119,8 +151,8 @@ fn spare(file: &Path) -> Result<(), Box<dyn Error>> {
     pass_on_signals(signals, pass_on.clone())?;
     let told = pass_on.clone();
     let tell = move |news| told.send(Event::Standby(news)).is_ok();
-    Standby::start(config.boot_services.clone(), config.node.clone(), tell)?;
-    live(config, &events, pass_on)
+    Standby::start(config.boot_services.clone(), config.node.clone(), file.to_owned(), tell)?;
+    live(config, &events, pass_on, drop)
 }
 
 /// Blocks the signals before the first thread starts, so that all threads leave them to the one that waits for them.
@@ -132,12 +164,18 @@ fn block() -> Result<SigSet, Box<dyn Error>> {
 
 /// Beats until something ends it. What the watchdogs say goes through `pass_on`, so that they never wait for a line to be
 /// taken.
-fn live(config: Config, events: &Receiver<Event>, pass_on: Sender<Event>) -> Result<(), Box<dyn Error>> {
+fn live(
+    config: Config,
+    events: &Receiver<Event>,
+    pass_on: Sender<Event>,
+    begun: impl FnOnce(Arc<Watched>),
+) -> Result<(), Box<dyn Error>> {
     let interval = Duration::from_millis(config.interval.0);
     say(format_args!("node {} {}: a heartbeat every {}", config.node, config.boot, config.interval));
     let looks = if config.inventory { Some(Hardware::keep_looking(ARCH)?) } else { None };
     let watchdog = config.watchdog.clone();
     let mut beacon = Beacon::new(config)?;
+    begun(beacon.watched());
     let mut watchdog = watchdog.map(|config| Watchdog::new(config, beacon.watched()));
     // Fails only if this thread has ended, and with it the process.
     let tell = move |line| drop(pass_on.send(Event::Watchdog(line)));
@@ -255,7 +293,8 @@ fn farewell(beacon: &mut Beacon, why: LastGasp) {
 
 /// A line for the journal. If nobody takes it, heartbeats matter more.
 fn say(line: fmt::Arguments<'_>) {
-    writeln!(io::stderr(), "ha-agent: {line}").ok();
+    // In one piece, for the kernel's log makes a record of each.
+    io::stderr().write_all(format!("ha-agent: {line}\n").as_bytes()).ok();
 }
 
 fn print(text: &str) -> Result<(), Box<dyn Error>> {

@@ -4,10 +4,12 @@
 //! Why it exists: a spare that has started already is there in the time in which a kernel starts. What it never does:
 //! decide. Nothing is loaded that a leader did not name, and nothing is started before it says so.
 
+use crate::disk::spare::Spare;
 use crate::kept::{Kept, NoAnswer, NotFetched, mark};
 use crate::kexec;
 use nix::sys::statfs::{FsType, TMPFS_MAGIC, statfs};
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 use ureq::Agent;
 use ureq::http::{StatusCode, header};
@@ -67,6 +69,8 @@ pub struct Standby<T> {
     loaded: Option<Booting>,
     /// What need not be fetched for that.
     kept: Kept,
+    /// For an instance that starts from the copy of its disk.
+    spare: Spare,
     /// What was said last: it is not said again until something else is.
     said: String,
     /// False: nobody listens any more.
@@ -78,10 +82,11 @@ impl<T: FnMut(News) -> bool + Send + 'static> Standby<T> {
     ///
     /// # Errors
     /// The thread cannot be started.
-    pub fn start(services: Vec<HttpUrl>, node: NodeId, tell: T) -> io::Result<()> {
+    pub fn start(services: Vec<HttpUrl>, node: NodeId, config: PathBuf, tell: T) -> io::Result<()> {
+        let spare = Spare::new(config);
         let (http, said, kept) = (http(), String::new(), Kept::default());
         let mut standby =
-            Standby { services, node, http, asked: 0, known: None, loaded: None, kept, said, tell };
+            Standby { services, node, http, asked: 0, known: None, loaded: None, kept, spare, said, tell };
         let work = move || while standby.step() {};
         std::thread::Builder::new().name("standby".into()).spawn(work)?;
         Ok(())
@@ -152,6 +157,8 @@ impl<T: FnMut(News) -> bool + Send + 'static> Standby<T> {
                 self.prepare(&booting)?;
                 News::GoOn(booting)
             }
+            // The volume is not this node's yet.
+            BootRole::Stands { prepares: Some(Booting { disk: Some(_), .. }), .. } => News::Said(told),
             BootRole::Stands { prepares: Some(booting), .. } => {
                 self.prepare(&booting)?;
                 News::Said(format!("{told}: loaded"))
@@ -183,6 +190,13 @@ impl<T: FnMut(News) -> bool + Send + 'static> Standby<T> {
             return Ok(());
         }
         self.loaded = None;
+        if let Some(address) = &booting.disk {
+            self.spare
+                .load(address)
+                .map_err(|source| Trouble::Load { name: booting.instance.to_string(), source })?;
+            self.loaded = Some(booting.clone());
+            return Ok(());
+        }
         let name = &booting.name;
         let Image::Linux { kernel, initrd, args } = &booting.image else {
             return Err(Trouble::NoKernel { name: name.clone() });
@@ -265,7 +279,8 @@ pub(crate) mod tests {
         ]);
         let (tell, news) = mpsc::channel();
         let services = vec!["http://127.0.0.1:1".parse().unwrap(), leader.clone(), leader];
-        Standby::start(services, "s1".parse().unwrap(), move |what| tell.send(what).is_ok()).unwrap();
+        Standby::start(services, "s1".parse().unwrap(), PathBuf::new(), move |what| tell.send(what).is_ok())
+            .unwrap();
         let said = |news: News| match news {
             News::Said(text) => text,
             News::GoOn(_) | News::Halt(_) => panic!("{news:?}"),
@@ -290,11 +305,15 @@ pub(crate) mod tests {
             name: "san".to_owned(),
             image: Image::San { uri: "iscsi:h:::1:iqn.t".to_owned() },
             initiator: None,
+            disk: None,
         };
         let role = serde_json::to_string(&BootRole::Boots(booting)).unwrap();
         let (leader, _asked) = member(vec![told(&role, "a")]);
         let (tell, news) = mpsc::channel();
-        Standby::start(vec![leader], "s1".parse().unwrap(), move |what| tell.send(what).is_ok()).unwrap();
+        Standby::start(vec![leader], "s1".parse().unwrap(), PathBuf::new(), move |what| {
+            tell.send(what).is_ok()
+        })
+        .unwrap();
         let expected =
             "image san is a network disk, but kexec can only start a Linux kernel; use a `linux` image";
         assert!(matches!(news.recv().unwrap(), News::Said(text) if text == expected));

@@ -26,6 +26,9 @@ pub struct Watched {
     epoch: Arc<AtomicU64>,
     /// Milliseconds since 1970, [`NEVER`] if the file was never seen.
     written_at: Arc<AtomicU64>,
+    started_at: u64,
+    /// The age of the last write counts from then at the earliest.
+    excused_until: AtomicU64,
 }
 
 impl Watched {
@@ -34,8 +37,12 @@ impl Watched {
     /// # Errors
     /// If a thread cannot be started.
     pub fn start(config: &Config) -> std::io::Result<Self> {
-        let watched =
-            Watched { epoch: Arc::new(AtomicU64::new(0)), written_at: Arc::new(AtomicU64::new(NEVER)) };
+        let watched = Watched {
+            epoch: Arc::new(AtomicU64::new(0)),
+            written_at: Arc::new(AtomicU64::new(NEVER)),
+            started_at: since_1970(SystemTime::now()),
+            excused_until: AtomicU64::new(NEVER),
+        };
         let pause = Duration::from_millis(config.interval.0);
         let (looked, first_looks) = mpsc::channel();
         match &config.epoch {
@@ -57,8 +64,22 @@ impl Watched {
     /// as the file's modification time does: a clock that is set by a second makes it a second wrong, once.
     pub fn said(&self) -> (Epoch, Option<Millis>) {
         let written_at = self.written_at.load(Relaxed);
-        let age = since_1970(SystemTime::now()).saturating_sub(written_at);
+        let age =
+            since_1970(SystemTime::now()).saturating_sub(written_at.max(self.excused_until.load(Relaxed)));
         (Epoch(self.epoch.load(Relaxed)), (written_at != NEVER).then_some(Millis(age)))
+    }
+
+    /// True once the write probe has moved.
+    pub(crate) fn has_written(&self) -> bool {
+        self.written_at.load(Relaxed) >= self.started_at
+    }
+
+    /// While writes wait through no fault of the node's, their age stays 0.
+    pub(crate) fn excuse_writes(&self, is_excused: bool) {
+        match is_excused {
+            true => self.excused_until.store(u64::MAX, Relaxed),
+            false => drop(self.excused_until.fetch_min(since_1970(SystemTime::now()), Relaxed)),
+        }
     }
 }
 

@@ -153,6 +153,7 @@ impl ClusterState {
                 let mut next = self.clone();
                 let changes = next.revise(name, policy, story.index, order)?;
                 next.select_policies()?;
+                next.check_disks()?;
                 story.tell(
                     &[format!("policy/{name}")],
                     "policy_set",
@@ -194,6 +195,10 @@ impl ClusterState {
             Command::Adopt { instance, node, epoch, reason } => {
                 self.adopt(story, (instance, node, *epoch), &Order::new(by, reason, story.at))?;
             }
+            Command::Restore { instance, backup, reason } => {
+                self.restore(story, instance, *backup, Order::new(by, reason, story.at))?;
+            }
+            Command::Disk { node, report } => self.take_disk_report(story, node, report)?,
             Command::Access(change) => Arc::make_mut(&mut self.access).change(story, by, change)?,
             Command::Retire { member } => drop(self.retired.insert(*member)),
             Command::Cordon { .. }
@@ -248,8 +253,14 @@ impl ClusterState {
                     format!("no action taken on {node}: {why}"),
                 );
             }
-            Step::Begin(decision) => self.draft(story, decision)?,
-            Step::Replace { plan, decision } => self.replace(story, *plan, decision)?,
+            Step::Begin(decision) => {
+                self.check_rollback(decision)?;
+                self.draft(story, decision)?;
+            }
+            Step::Replace { plan, decision } => {
+                self.check_rollback(decision)?;
+                self.replace(story, *plan, decision)?;
+            }
             Step::Operate { owner, action } => self.operate(story, owner, action)?,
             Step::Intend { .. }
             | Step::Keep { .. }
@@ -581,6 +592,7 @@ impl ClusterState {
                 record.node = spare.clone();
                 record.epoch = epoch;
                 record.evacuate = None;
+                record.copy.iter_mut().for_each(|copy| copy.move_on(story));
             }
             story.tell(
                 &keys,

@@ -5,12 +5,12 @@
 //! (R1). What it never does: wait for anything, or let a failover wait for it: one that begins meanwhile goes before, and
 //! what was not sent by then is not sent any more.
 
-use crate::apply::{Story, instance_key, not_there};
+use crate::apply::{Story, instance_key, node_key, not_there};
 use crate::command::Rejected;
-use crate::state::{Backup, ClusterState, InstanceRecord, Order};
+use crate::state::{Backup, ClusterState, Evacuation, InstanceRecord, Order};
 use serde_json::json;
 use vocabulary::words::*;
-use vocabulary::{Action, SnapshotName, Volume};
+use vocabulary::{Action, ProviderKind, SnapshotName, Volume};
 
 /// Backups that an instance's record keeps. Lower: the ends of the last ones are only in the history. Higher: a larger
 /// state, with up to 64 volumes for each.
@@ -35,6 +35,8 @@ impl ClusterState {
         let is_due = |(record, every): &(&InstanceRecord, Millis)| {
             last(record).is_none_or(|at| now.since(at) >= *every)
                 && record.backing_up().is_none()
+                && record.evacuate.as_ref().is_none_or(|order| order.restore.is_none())
+                && record.copy.as_ref().is_none_or(|copy| copy.is_consistent())
                 && self.plan_of_instance(&record.instance.name).or(self.plan_of_node(&record.node)).is_none()
         };
         let mut due = Vec::from_iter(self.scheduled().filter(is_due).map(|(record, _)| record));
@@ -58,7 +60,7 @@ impl ClusterState {
         let is_used = self.policies.values().any(|it| it.policy.backups.every.is_some());
         let instances = is_used.then(|| self.instances.values()).into_iter().flatten();
         instances
-            .filter(|record| !record.instance.volumes.is_empty())
+            .filter(|record| record.instance.all_volumes().next().is_some())
             .filter_map(|record| Some((record, self.policies.get(&record.policy)?.policy.backups.every?)))
     }
 
@@ -75,17 +77,27 @@ impl ClusterState {
         if let Some(plan) = self.plan_of_instance(name).or_else(|| self.plan_of_node(&record.node)) {
             return Err(Rejected::PlanExists { what, plan: plan.id });
         }
-        if record.instance.volumes.is_empty() {
+        if let Some(copy) = record.copy.as_ref().filter(|copy| !copy.is_consistent()) {
+            let why = format!("the copy of its disk is {copy}; wait until it is whole");
+            return Err(Rejected::BadValue { what, why });
+        }
+        if record.instance.all_volumes().next().is_none() {
             let why = "it has no volumes to back up".to_owned();
             return Err(Rejected::BadValue { what, why });
         }
         let policy = &record.policy;
         let of_policy = self.policies.get(policy).ok_or_else(|| not_there("policy", policy))?;
-        let keep = of_policy.policy.backups.kept;
+        // A round of copying needs one.
+        let keep = of_policy.policy.backups.kept.max(self.rounds(record).is_some().into());
         if keep == 0 {
             let why = format!(
                 "policy {policy} keeps no backups; enable them with `hactl policy set {policy} backups.kept=3 --reason ...`"
             );
+            return Err(Rejected::BadValue { what, why });
+        }
+        // It could push out the backup that is to be restored.
+        if let Some(backup) = record.evacuate.as_ref().and_then(|order| order.restore) {
+            let why = format!("it is about to be restored from {backup}; wait for that, or cancel the order");
             return Err(Rejected::BadValue { what, why });
         }
         if let Some(backup) = record.backing_up() {
@@ -109,7 +121,7 @@ impl ClusterState {
             name: SnapshotName::Backup(id),
             keep,
         };
-        let actions: Vec<Action> = record.instance.volumes.iter().map(action).collect();
+        let actions: Vec<Action> = record.instance.all_volumes().map(action).collect();
         story.tell(
             &[what],
             "backup_requested",
@@ -119,6 +131,50 @@ impl ClusterState {
         let record = self.instances.get_mut(name).ok_or_else(|| not_there("instance", name))?;
         record.backups.push(Backup { id, order: Order::new(by, reason, story.at), actions, intents: vec![] });
         record.backups.drain(..record.backups.len().saturating_sub(BACKUPS_KEPT_MAX));
+        Ok(())
+    }
+
+    /// Orders a move to a spare that starts from a backup. Only the storage knows whether it still has that: ask it first.
+    pub(crate) fn restore(
+        &mut self,
+        story: &mut Story,
+        name: &InstanceId,
+        backup: BackupId,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        let record = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
+        let (what, node) = (instance_key(name), record.node.clone());
+        self.no_plan_about(&node)?;
+        let is_able = |volume: &&Volume| {
+            self.providers
+                .get(&volume.provider)
+                .is_some_and(|it| matches!(it.kind, ProviderKind::Iscsi { .. }))
+        };
+        let is_partial = |it: &Backup| it.id == backup && it.kept() < it.actions.len();
+        let why = if let Some(Volume { provider, volume }) =
+            record.instance.all_volumes().find(|it| !is_able(it))
+        {
+            Some(format!("{provider} cannot restore {volume}: only providers of kind `iscsi` can"))
+        } else if record.instance.all_volumes().next().is_none() {
+            Some("it has no volumes to restore".to_owned())
+        } else if record.backups.iter().any(is_partial) {
+            Some(format!("backup {backup} is incomplete; choose another from `hactl instance show {name}`"))
+        } else {
+            record.backing_up().map(|it| format!("backup {} is in progress; wait for it to finish", it.id))
+        };
+        if let Some(why) = why {
+            return Err(Rejected::BadValue { what, why });
+        }
+        let Order { by, reason, .. } = &order;
+        story.tell(
+            &[what, node_key(&node)],
+            "restore_requested",
+            json!({ "by": by, "instance": name, "node": node, "backup": backup, "reason": reason }),
+            format!("{by} requested a restore of {name} from backup {backup}: {reason}"),
+        );
+        self.node_mut(&node)?.withheld = None;
+        let record = self.instances.get_mut(name).ok_or_else(|| not_there("instance", name))?;
+        record.evacuate = Some(Evacuation { order, shutdown: None, restore: Some(backup) });
         Ok(())
     }
 }

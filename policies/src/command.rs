@@ -3,13 +3,17 @@
 use crate::access::AccessChange;
 use crate::applies::Applies;
 use crate::plan::{Decision, Evidence, Phase, Verdict};
-use crate::policy::{Acting, Backups, BadPolicy, Brakes, Detection, Fencing, Policy, Spares, Takeover};
+use crate::policy::{
+    Acting, Backups, BadPolicy, Brakes, Detection, Fencing, LocalDisks, Policy, Spares, Takeover,
+};
 use crate::values::Values;
 use crate::waiting::Waiting;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use vocabulary::words::*;
-use vocabulary::{Action, Capabilities, FenceDevice, Instance, Level, Node, Outcome, Provider, Wiring};
+use vocabulary::{
+    Action, Capabilities, DiskReport, FenceDevice, Instance, Level, Node, Outcome, Provider, Wiring,
+};
 
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,21 +68,33 @@ struct PolicyTable {
     acting: Acting,
     #[serde(default, skip_serializing_if = "Backups::is_default")]
     backups: Backups,
+    #[serde(default, skip_serializing_if = "LocalDisks::is_unset")]
+    disks: LocalDisks,
 }
 
 impl From<PolicyTable> for PolicyDocument {
     fn from(table: PolicyTable) -> Self {
-        let PolicyTable { name, applies, detection, fencing, takeover, brakes, spares, acting, backups } =
-            table;
-        let policy = Policy { applies, detection, fencing, takeover, brakes, spares, acting, backups };
+        let PolicyTable {
+            name,
+            applies,
+            detection,
+            fencing,
+            takeover,
+            brakes,
+            spares,
+            acting,
+            backups,
+            disks,
+        } = table;
+        let policy = Policy { applies, detection, fencing, takeover, brakes, spares, acting, backups, disks };
         PolicyDocument { name, policy }
     }
 }
 
 impl From<PolicyDocument> for PolicyTable {
     fn from(PolicyDocument { name, policy }: PolicyDocument) -> Self {
-        let Policy { applies, detection, fencing, takeover, brakes, spares, acting, backups } = policy;
-        PolicyTable { name, applies, detection, fencing, takeover, brakes, spares, acting, backups }
+        let Policy { applies, detection, fencing, takeover, brakes, spares, acting, backups, disks } = policy;
+        PolicyTable { name, applies, detection, fencing, takeover, brakes, spares, acting, backups, disks }
     }
 }
 
@@ -181,6 +197,10 @@ pub enum Command {
     ByHand { node: NodeId, hand: Hand, reason: String },
     /// Keep what is on an instance's volumes now, each as a snapshot, once. Each volume is an operation.
     Backup { instance: InstanceId, reason: String },
+    /// Move an instance to a spare as with `Evacuate`, and put its volumes back to a backup on the way.
+    Restore { instance: InstanceId, backup: BackupId, reason: String },
+    /// What the guard of a node's local disk sees (`disk_copy.rs`).
+    Disk { node: NodeId, report: DiskReport },
     /// Switch a free spare on, wait until it answers, and switch it off.
     Drill { node: NodeId, reason: String },
     /// Take an order back that has not begun.
@@ -464,6 +484,8 @@ impl Command {
             | Command::Access(_)
             | Command::Retire { .. }
             | Command::Backup { .. }
+            | Command::Restore { .. }
+            | Command::Disk { .. }
             | Command::TookOver { .. }
             | Command::Lead { .. } => false,
         }

@@ -225,6 +225,7 @@ impl<'a> Survey<'a> {
             }
             let trouble = |check: &Check| self.troubles.about(check);
             let obstacle = obstacle(self.state, record, from)
+                .or_else(|| self.state.disk_obstacle(record, self.now))
                 .or_else(|| needed.get(&record.node).cloned())
                 .or_else(|| {
                     unfenceable(
@@ -365,7 +366,10 @@ fn obstacle(state: &ClusterState, record: &InstanceRecord, from: &NodeRecord) ->
         return Some(Waiting::Maintenance { node, reason: order.reason.clone() });
     }
     let fencing = &state.policies.get(&record.policy)?.policy.fencing;
-    let isolable = !instance.volumes.is_empty() || !from.node.ports.is_empty();
+    let isolable = !instance.volumes.is_empty()
+        || !from.node.ports.is_empty()
+        || state.loss_max(record).is_some()
+        || record.copy.is_some();
     if from.verdict == Verdict::Unknown {
         Some(Waiting::NeverHeard)
     } else if from.node.fencing.is_empty() && fencing.isolation_alone == After::Never {

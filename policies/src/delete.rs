@@ -146,7 +146,7 @@ impl ClusterState {
         });
         let instances = self.instances.values().filter(|record| {
             let instance = &record.instance;
-            instance.volumes.iter().any(|volume| volume.provider == *name)
+            instance.all_volumes().any(|volume| volume.provider == *name)
                 || instance.boot.iter().any(|boot| boot.provider == *name)
         });
         let nodes = nodes.map(|record| node_key(&record.node.name));

@@ -84,6 +84,7 @@ impl ClusterState {
             self.check_bmcs(&changed_bmcs)?;
         }
         self.select_policies()?;
+        self.check_disks()?;
         let counts = [self.nodes.len(), self.instances.len(), self.providers.len(), self.policies.len()];
         match counts.into_iter().max() {
             Some(most) if most > OBJECTS_MAX => Err(Rejected::TooMany {
@@ -247,7 +248,7 @@ impl ClusterState {
             return Err(Rejected::WrongState { node, found, wanted: "spare".to_owned() });
         }
         if let Some(record) = self.instances.get_mut(&instance.name) {
-            record.instance = Arc::new(instance.clone());
+            record.instance = Arc::new(Instance { disk: record.instance.disk.clone(), ..instance.clone() });
             return Ok(false);
         }
         // Boot services and agents remember the epochs of a name; those of one that was deleted are not used again.
@@ -258,13 +259,14 @@ impl ClusterState {
             record.state = NodeState::Active { instance: instance.name.clone() };
         }
         let record = InstanceRecord {
-            instance: Arc::new(instance.clone()),
+            instance: Arc::new(Instance { disk: None, ..instance.clone() }),
             node: instance.node.clone(),
             epoch,
             evacuate: None,
             // Until all documents are taken and the policies are selected.
             policy: instance.policy.clone().unwrap_or_default(),
             backups: vec![],
+            copy: None,
         };
         self.instances.insert(instance.name.clone(), record);
         Ok(true)
@@ -303,7 +305,7 @@ impl ClusterState {
             }
         }
         for (name, record) in &self.instances {
-            for volume in &record.instance.volumes {
+            for volume in record.instance.all_volumes() {
                 let what = format!("volume {} of {}", volume.volume, volume.provider);
                 claim(what, format!("instance/{name}"))?;
             }

@@ -75,7 +75,7 @@ fn is_covered(cover: &Cover) -> bool {
 }
 
 fn is_intended(cover: &Cover) -> bool {
-    matches!(cover, Cover::Uncovered(Waiting::Maintenance { .. }))
+    matches!(cover, Cover::Uncovered(Waiting::Maintenance { .. } | Waiting::NoDiskCopy { .. }))
 }
 
 /// Why the loss of a domain would not be covered any more; `None` if it still would be, or was not before. An instance that

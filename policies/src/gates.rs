@@ -20,6 +20,7 @@ enum Name {
     FencesInFlight,
     FencesPer10Min,
     Starting,
+    Disk,
     Spare,
     Mode,
     Quorum,
@@ -44,6 +45,7 @@ fn closed_by(why: &Waiting) -> Option<Name> {
         Waiting::FencesInFlight { .. } => Name::FencesInFlight,
         Waiting::FencesPer10Min { .. } => Name::FencesPer10Min,
         Waiting::FirstHeartbeat { .. } => Name::Starting,
+        Waiting::NoDiskCopy { .. } | Waiting::DiskBehind { .. } => Name::Disk,
         Waiting::NoFittingSpare { .. } => Name::Spare,
         Waiting::Shadow { .. } | Waiting::Approval { .. } | Waiting::OutsideWindow { .. } => Name::Mode,
         Waiting::QuorumNeeds { .. } | Waiting::HandsOver { .. } => Name::Quorum,
@@ -63,6 +65,8 @@ pub(crate) fn of_refusal(state: &ClusterState, record: &NodeRecord, why: &Waitin
         Mode::Approval => record.approved.is_some(),
     };
     let in_flight_max = brakes.fences_in_flight_max;
+    let has_disk =
+        state.instance_on(node).is_some_and(|it| it.copy.is_some() || state.loss_max(it).is_some());
     let gates = [
         (Name::Armed, Some(state.armed.armed), None),
         (Name::Maintenance, Some(record.maintenance.is_none()), None),
@@ -70,13 +74,15 @@ pub(crate) fn of_refusal(state: &ClusterState, record: &NodeRecord, why: &Waitin
         (Name::FencesInFlight, Some(state.fences_in_flight() < in_flight_max), Some(in_flight_max)),
         (Name::FencesPer10Min, None, Some(brakes.fences_per_10min_max)),
         (Name::Starting, None, None),
+        (Name::Disk, None, None),
         (Name::Spare, None, None),
         (Name::Mode, Some(may_act), None),
     ];
     let is_ordered = matches!(record.state, NodeState::Quarantined { .. })
         || state.instance_on(node).is_some_and(|it| it.evacuate.is_some());
-    let stops_orders =
-        |name| matches!(name, Name::FencesInFlight | Name::FencesPer10Min | Name::Spare | Name::Quorum);
+    let stops_orders = |name| {
+        matches!(name, Name::FencesInFlight | Name::FencesPer10Min | Name::Disk | Name::Spare | Name::Quorum)
+    };
     let checked = |(name, by_state, limit): (Name, _, _)| {
         let open = match name.cmp(&closed) {
             Ordering::Less => Some(true),
@@ -86,5 +92,6 @@ pub(crate) fn of_refusal(state: &ClusterState, record: &NodeRecord, why: &Waitin
         (!is_ordered || stops_orders(name) || name == closed).then_some(Checked { name, open, limit })
     };
     let quorum = state.member_on(node).map(|_| (Name::Quorum, None, None));
-    gates.into_iter().chain(quorum).filter_map(checked).collect()
+    let gates = gates.into_iter().filter(|(name, ..)| has_disk || *name != Name::Disk);
+    gates.chain(quorum).filter_map(checked).collect()
 }

@@ -286,6 +286,17 @@ pub const KEYS: &[Key] = &[
     ),
     key("backups.deadline", Kind::Time, "timeout for the backup of one volume; unset: `2m`"),
     optional("backups.every", Kind::Time, "time between two backups of an instance; unset: only on request"),
+    optional(
+        "disks.loss_max",
+        Kind::Time,
+        "how much of the local disk a failover may lose; `0s`: writes wait for its copy on a volume; \
+         more: the copy is renewed in rounds; unset: local disks stay behind",
+    ),
+    optional(
+        "disks.provider",
+        Kind::Word,
+        "provider for new copies of disks; unset: the only one of kind `iscsi`",
+    ),
 ];
 
 pub(crate) fn find(name: &str) -> Option<&'static Key> {

@@ -11,7 +11,7 @@ use crate::steps::Admitted;
 use serde_json::json;
 use vocabulary::plural::counted;
 use vocabulary::words::*;
-use vocabulary::{Action, Outcome};
+use vocabulary::{Action, Outcome, Seen};
 
 /// Tries of one step that a plan remembers; the others are only in the history. Bounds the snapshot.
 const TRIES_KEPT_MAX: usize = 40;
@@ -168,6 +168,10 @@ impl ClusterState {
                     );
                 }
             }
+        }
+        if let (Action::MakeVolume { .. }, Outcome::Done(Seen::ReadBack(address))) = (&ended.action, outcome)
+        {
+            self.volume_made(&ended.action, address);
         }
         if let Action::Clean { node, .. } = &ended.action { self.cleaning_ended(story, node) } else { Ok(()) }
     }

@@ -32,6 +32,8 @@ impl Command {
             | Command::Distrust { .. }
             | Command::Adopt { .. }
             | Command::Access(_)
+            | Command::Restore { .. }
+            | Command::Disk { .. }
             | Command::Retire { .. } => Level::PROOFS,
             Command::Note { .. }
             | Command::DeletePolicy { .. }
@@ -58,7 +60,11 @@ impl Policy {
     fn needs(&self) -> Level {
         let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
         let is_scheduled = drills || self.backups.every.is_some();
-        if is_scheduled || self.detection.suspect_after < GAP_MIN { Level::PROOFS } else { Level::FIRST }
+        if is_scheduled || !self.disks.is_unset() || self.detection.suspect_after < GAP_MIN {
+            Level::PROOFS
+        } else {
+            Level::FIRST
+        }
     }
 }
 
@@ -103,8 +109,8 @@ impl Documents {
             || self.providers.iter().any(|provider| provider.kind.agent().is_some());
         let trusts =
             |it: &Provider| matches!(&it.kind, ProviderKind::Openstack { trust, .. } if !trust.is_empty());
-        let has_members = self.instances.iter().any(|instance| instance.member.is_some());
-        if has_agents || has_members || self.providers.iter().any(trusts) {
+        let has_new_keys = self.instances.iter().any(|it| it.member.is_some() || it.disk.is_some());
+        if has_agents || has_new_keys || self.providers.iter().any(trusts) {
             Level::PROOFS
         } else {
             Level::FIRST

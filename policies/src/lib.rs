@@ -26,6 +26,7 @@ pub mod concession;
 pub mod coverage;
 mod delete;
 mod describe;
+mod disk_copy;
 mod doubt;
 mod drift;
 mod drill;

@@ -57,6 +57,8 @@ impl ClusterState {
             Action::Revoke { provider, .. }
             | Action::ClosePort { provider, .. }
             | Action::Snapshot { provider, .. }
+            | Action::MakeVolume { provider, .. }
+            | Action::Restore { provider, .. }
             | Action::Attach { provider, .. }
             | Action::OpenPort { provider, .. }
             | Action::AttachVif { provider, .. }

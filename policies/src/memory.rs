@@ -369,6 +369,8 @@ pub(crate) fn effect_max(action: &Action, policy: &Policy) -> Millis {
         | Action::AttachVif { .. }
         | Action::Claim { .. }
         | Action::Clean { .. }
+        | Action::MakeVolume { .. }
+        | Action::Restore { .. }
         | Action::SetBoot { .. } => policy.fencing.provider_effect_max,
     }
 }

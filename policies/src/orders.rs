@@ -126,7 +126,7 @@ impl ClusterState {
                 }
                 let record =
                     self.instances.get_mut(instance).ok_or_else(|| not_there("instance", instance))?;
-                record.evacuate = Some(Evacuation { order: order(reason), shutdown: None });
+                record.evacuate = Some(Evacuation { order: order(reason), shutdown: None, restore: None });
                 let node = record.node.clone();
                 let about = [instance_key(instance), node_key(&record.node)];
                 story.tell(
@@ -164,7 +164,8 @@ impl ClusterState {
                     text,
                 );
                 if let Some(record) = self.instances.get_mut(&instance) {
-                    record.evacuate = Some(Evacuation { order: order(reason), shutdown: Some(*shutdown) });
+                    let (order, shutdown) = (order(reason), Some(*shutdown));
+                    record.evacuate = Some(Evacuation { order, shutdown, restore: None });
                 }
             }
             Command::Fence { node, reason } => {
@@ -200,9 +201,13 @@ impl ClusterState {
                     return Err(Rejected::PlanExists { what: instance_key(instance), plan: plan.id });
                 }
                 let record = self.instances.get(instance).ok_or_else(|| not_there("instance", instance))?;
-                let node = record.node.clone();
+                let (node, is_behind) = (record.node.clone(), self.rollback(record).is_err());
                 let record = self.node_mut(&node)?;
                 match record.verdict {
+                    // An ordered move waits for this too.
+                    _ if is_behind && matches!(record.withheld, Some(Waiting::DiskBehind { .. })) => {
+                        record.approved = Some(order(reason));
+                    }
                     Verdict::Failed(_) => record.approved = Some(order(reason)),
                     Verdict::Unknown | Verdict::Healthy | Verdict::Gray => {
                         let (found, wanted) =
@@ -261,6 +266,8 @@ impl ClusterState {
             | Command::Distrust { .. }
             | Command::Adopt { .. }
             | Command::Access(_)
+            | Command::Restore { .. }
+            | Command::Disk { .. }
             | Command::Retire { .. }
             | Command::TookOver { .. }
             | Command::Lead { .. } => {}

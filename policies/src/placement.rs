@@ -90,7 +90,7 @@ pub(crate) fn candidates<'a>(
 type Need = fn(&Instance, &Spares, &Candidate) -> Option<String>;
 
 /// Every need, in the order in which a misfit is reported.
-const NEEDS: [Need; 18] = [
+const NEEDS: [Need; 19] = [
     cordoned,
     maintenance,
     not_ordered,
@@ -105,6 +105,7 @@ const NEEDS: [Need; 18] = [
     is_free,
     initiator,
     boot_mac,
+    takes_disk,
     labels,
     pool,
     as_declared,
@@ -221,7 +222,7 @@ fn is_free(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
 fn initiator(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
     let node = &spare.record.node;
     let cloud = instance.boot.iter().filter(|_| deploys(instance, spare)).map(|boot| &boot.provider);
-    let providers = instance.volumes.iter().map(|volume| &volume.provider).chain(cloud);
+    let providers = instance.all_volumes().map(|volume| &volume.provider).chain(cloud);
     let strangers = providers.map(|name| spare.providers.get(name));
     let mut strangers = strangers.filter(|provider| match provider {
         Some(provider) => node.known_to(provider).is_none(),
@@ -239,6 +240,17 @@ fn boot_mac(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String
     let provider = spare.providers.get(&instance.boot.as_ref()?.provider)?;
     let missing = provider.kind.boot_service().is_some() && spare.record.node.boot_macs.is_empty();
     missing.then(|| format!("it has no boot_macs, so {} cannot identify it", provider.name))
+}
+
+/// A spare whose disks nobody knows will do: without a disk that fits, it serves from the volume alone.
+fn takes_disk(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
+    let needed = instance.disk.as_ref()?.size;
+    if spare.record.node.standby.is_none() {
+        return Some("it has no `standby` image, which it needs to start from the copy of a disk".to_owned());
+    }
+    let largest = spare.capabilities.disks.iter().map(|disks| disks.size).max()?;
+    // Declared sizes are rounded.
+    (largest.0 < needed.0 / 100 * 98).then(|| format!("its largest disk has {largest}, {needed} needed"))
 }
 
 fn labels(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {

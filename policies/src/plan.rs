@@ -2,12 +2,15 @@
 
 use crate::policy::{After, Policy};
 use crate::waiting::Waiting;
+use crate::window::second;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 use vocabulary::plural::counted;
 use vocabulary::words::*;
-use vocabulary::{Action, Doubt, Instance, Node, Outcome, Power, Refusal, Seen, SelfDoubt, Sight};
+use vocabulary::{
+    Action, Doubt, Instance, Node, Outcome, Power, Refusal, Seen, SelfDoubt, Sight, SnapshotName,
+};
 
 /// The cluster's belief about a node. What we did about it is [`crate::NodeState`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -137,6 +140,39 @@ pub struct Decision {
     /// How the spare is made to run the instance.
     #[serde(default, skip_serializing_if = "Start::is_power_on")]
     pub start: Start,
+    /// Set if the instance goes on from an older state. The volumes then do not stop the old node, so its power must be off.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<Rollback>,
+}
+
+/// The older state that an instance goes on from.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Rollback {
+    /// Of all its volumes, as an operator ordered.
+    Backup(BackupId),
+    /// Of its local disk, whose copy is behind.
+    Disk(Older),
+}
+
+impl fmt::Display for Rollback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Rollback::Backup(backup) => write!(f, "its volumes are put back to backup {backup}"),
+            Rollback::Disk(older) => {
+                write!(f, "its disk loses what was written after {}", second(older.as_of))
+            }
+        }
+    }
+}
+
+/// A state of a local disk that a spare could start from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Older {
+    /// It has every write that was acknowledged until then.
+    pub as_of: Wall,
+    /// `None`: it is on the volume itself.
+    pub snapshot: Option<SnapshotName>,
 }
 
 /// How a spare is made to run an instance; the quickest first.
@@ -400,7 +436,7 @@ impl fmt::Display for FenceProof {
 
 /// What cuts `node` off from everything that `instance` owns, power aside.
 pub fn isolation(node: &Node, instance: Option<&Instance>) -> Vec<Action> {
-    let volumes = instance.into_iter().flat_map(|instance| &instance.volumes).map(|volume| Action::Revoke {
+    let volumes = instance.into_iter().flat_map(Instance::all_volumes).map(|volume| Action::Revoke {
         node: node.name.clone(),
         provider: volume.provider.clone(),
         volume: volume.volume.clone(),
@@ -439,7 +475,7 @@ pub fn prove(
     let unproven: Vec<LogIndex> = ends().filter(|i| i.is_unproven()).map(|i| i.token).collect();
     let isolated = !wanted.is_empty() || policy.fencing.power_alone || instance.is_none();
     // Where nothing is isolated, or not all of it provably, no time makes it a proof.
-    let is_whole = !isolation.is_empty() && unproven.is_empty();
+    let is_whole = !isolation.is_empty() && unproven.is_empty() && plan.decision.rollback.is_none();
     let isolation_alone = if is_whole { policy.fencing.isolation_alone } else { After::Never };
     let accepted = match (power, vouched, isolation_alone) {
         (Some(_), _, _) | (None, Some(_), _) if !isolated => {

@@ -20,7 +20,7 @@ use crate::policy::{Acting, After, Mode, Policy};
 use crate::sights::Sights;
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
 use crate::steps::contradicts;
-use crate::steps::failover::{GIVE, ISOLATE, POWER_OFF, Row, SHUT_DOWN};
+use crate::steps::failover::{GIVE, ISOLATE, POWER_OFF, RESTORE, Row, SHUT_DOWN};
 use crate::waiting::{Subject, Waiting};
 use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -161,6 +161,7 @@ impl<'a> Desk<'a> {
                     runners_up: vec![],
                     shutdown: None,
                     start: Start::PowerOn,
+                    rollback: None,
                 };
                 wishes.lead(self.leader, Step::Begin(Box::new(decision)));
             }
@@ -171,6 +172,7 @@ impl<'a> Desk<'a> {
     fn instance(&self, record: &InstanceRecord, wishes: &mut Wishes) {
         let (name, node) = (&record.instance.name, &record.node);
         self.back_up(record, wishes);
+        self.make_disk_volume(record, wishes);
         if let Some(plan) = self.state.plan_of_instance(name).or_else(|| self.state.plan_of_node(node)) {
             return wishes.wait(Subject::Instance(name.clone()), Waiting::PlanRunning { plan: plan.id });
         }
@@ -212,6 +214,8 @@ impl<'a> Desk<'a> {
         {
             return Err(why);
         }
+        let rollback = self.state.rollback(record)?;
+        gates.extend(rollback.as_ref().map(|it| Gate { name: "data".to_owned(), found: it.to_string() }));
         let kexecs = self.state.kexecs(instance, &policy.policy);
         let wish = Wish { instance, spares: &policy.policy.spares, from, kexecs };
         let Choice { spare, start, gives_up, runners_up, risk } =
@@ -237,6 +241,7 @@ impl<'a> Desk<'a> {
             runners_up,
             shutdown: shutdown(record, from, &cause),
             start,
+            rollback,
             cause,
         })
     }
@@ -372,15 +377,22 @@ impl<'a> Desk<'a> {
 
     /// Gives the spare everything, then starts it.
     fn hand_over(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) {
+        let restores = RESTORE.ready(self.state, plan);
         let actions = GIVE.ready(self.state, plan);
-        for action in &actions {
+        for action in restores.iter().chain(&actions) {
             if !self.snapshot(plan, policy, action, wishes) {
                 self.take(plan, policy, action, wishes);
             }
         }
-        if actions.iter().all(|action| plan.did(action)) {
+        // The time that a restore takes is not the spare's fault.
+        let deadline = policy.takeover.start_deadline;
+        let is_recent =
+            |it: &Intent| it.end.is_none() || self.memory.ended_within(it.token, deadline, self.now);
+        if restores.iter().chain(&actions).all(|action| plan.did(action)) {
             self.start(plan, policy, wishes);
-        } else if self.memory.in_phase(plan.id, self.now) >= policy.takeover.start_deadline {
+        } else if self.memory.in_phase(plan.id, self.now) >= deadline
+            && !plan.intents.iter().any(|intent| restores.contains(&intent.action) && is_recent(intent))
+        {
             self.give_up(plan, wishes);
         }
     }

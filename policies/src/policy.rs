@@ -34,6 +34,9 @@ pub struct Policy {
     /// What operators may order to be kept of volumes.
     #[serde(default, skip_serializing_if = "Backups::is_default")]
     pub backups: Backups,
+    /// Whether local disks come back on the spare.
+    #[serde(default, skip_serializing_if = "LocalDisks::is_unset")]
+    pub disks: LocalDisks,
 }
 
 /// When a node counts as failed.
@@ -304,6 +307,24 @@ impl Backups {
     }
 }
 
+/// The copy of an instance's local disk (`docs/local-disks.md`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LocalDisks {
+    /// How much a failover may lose. 0: writes wait for the copy. Higher: it is renewed in rounds. Absent: there is no copy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub loss_max: Option<Millis>,
+    /// Where new copies are made. Absent: at the only provider that can.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub provider: Option<ProviderId>,
+}
+
+impl LocalDisks {
+    pub(crate) fn is_unset(&self) -> bool {
+        *self == LocalDisks::default()
+    }
+}
+
 /// What happens when a failover is decided; the later, the stricter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -381,6 +402,9 @@ const SECTION_TEXTS_MAX: usize = 64;
 /// of them must be an answer that a member reads.
 pub const SNAPSHOTS_KEPT_MAX: u32 = 100;
 
+/// The shortest `disks.loss_max` above 0. A round takes a snapshot and some seconds, and must fit into half of it.
+const ROUND_MIN: Millis = Millis(10_000);
+
 /// More than the agent's default interval, so that no policy suspects a node between two heartbeats.
 const SUSPECT_AFTER_MIN: Millis = Millis(HEARTBEAT_INTERVAL.0 + 30);
 
@@ -413,6 +437,7 @@ impl Policy {
         let count = |key: &str, value: u32| (format!("{key} = {value}"), u64::from(value));
         let time = |limit: Millis| (limit.to_string(), limit.0);
         let number = |limit: u32| (limit.to_string(), u64::from(limit));
+        let rounds = self.disks.loss_max.filter(|loss_max| *loss_max > Millis(0));
         let at_least = [
             (millis("detection.suspect_after", d.suspect_after), time(SUSPECT_AFTER_MIN)),
             (
@@ -474,6 +499,10 @@ impl Policy {
             (
                 count("backups.kept", self.backups.kept),
                 ("1 if backups.every is set".to_owned(), self.backups.every.is_some().into()),
+            ),
+            (
+                millis("disks.loss_max", rounds.unwrap_or(ROUND_MIN)),
+                (format!("{ROUND_MIN}, or 0s"), ROUND_MIN.0),
             ),
             (time(Millis::secs(3_600)), millis("backups.deadline", self.backups.deadline)),
             (millis("takeover.shutdown_deadline", self.takeover.shutdown_deadline), time(Millis::secs(1))),

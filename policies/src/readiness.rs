@@ -98,12 +98,12 @@ pub(crate) fn lacks(instance: &Instance, from: &Node, trouble: Trouble) -> Optio
 
 /// What a fence of the instance's node takes away from it.
 pub(crate) fn isolated(instance: &Instance, from: &Node) -> impl Iterator<Item = Check> {
-    instance.volumes.iter().cloned().map(Check::Volume).chain(ports(from))
+    instance.all_volumes().cloned().map(Check::Volume).chain(ports(from))
 }
 
 /// What an instance needs wherever it runs.
 fn needs(instance: &Instance) -> impl Iterator<Item = Check> {
-    let volumes = instance.volumes.iter().cloned().map(Check::Volume);
+    let volumes = instance.all_volumes().cloned().map(Check::Volume);
     volumes.chain(instance.boot.iter().cloned().map(Check::Boot))
 }
 
@@ -114,8 +114,8 @@ pub(crate) fn likes<'a>(
 ) -> impl Iterator<Item = Check> + use<'a> {
     let policy = state.policies.get(&record.policy).map(|record| &record.policy);
     let snapshots = policy.is_some_and(|policy| policy.takeover.snapshot_max > Millis(0));
-    let backups = policy.is_some_and(|policy| policy.backups.kept > 0);
-    let of_each = |wants: bool| record.instance.volumes.iter().filter(move |_| wants).cloned();
+    let backups = policy.is_some_and(|policy| policy.backups.kept > 0) || state.rounds(record).is_some();
+    let of_each = |wants: bool| record.instance.all_volumes().filter(move |_| wants).cloned();
     of_each(snapshots).map(Check::Snapshot).chain(of_each(backups).map(Check::Backup))
 }
 

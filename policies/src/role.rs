@@ -53,7 +53,10 @@ impl ClusterState {
         if takes_over.is_some_and(|plan| plan.decision.start != Start::PowerOn && !is_told(plan)) {
             return self.stands(&record.node);
         }
-        self.boots(&placed.instance, placed.epoch, &record.node)
+        match placed.copy.as_ref().filter(|copy| copy.began == placed.epoch) {
+            Some(_) => BootRole::Local { why: format!("{instance} starts from its own disk") },
+            None => self.boots(&placed.instance, placed.epoch, &record.node),
+        }
     }
 
     /// True if a hot spare is to go on into the instance's kernel: it boots a Linux of the boot service, and the policy allows
@@ -63,7 +66,7 @@ impl ClusterState {
             return false;
         }
         let image = instance.boot.as_ref().and_then(|boot| self.image(boot)).and_then(Result::ok);
-        matches!(image, Some(Image::Linux { .. }))
+        instance.disk.is_some() || matches!(image, Some(Image::Linux { .. }))
     }
 
     /// The image of a boot source, if that is this service.
@@ -87,7 +90,7 @@ impl ClusterState {
     fn boots(&self, instance: &Instance, epoch: Epoch, node: &Node) -> BootRole {
         let instance_name = &instance.name;
         let filled = |boot| Some((boot, self.filled(boot, Some((instance_name, epoch)), node)?));
-        match instance.boot.as_ref().and_then(filled) {
+        match instance.boot_on(node).and_then(filled) {
             None => BootRole::Local { why: format!("{instance_name} does not boot from this service") },
             Some((Boot { image: name, .. }, Ok(image))) => BootRole::Boots(Booting {
                 instance: instance_name.clone(),
@@ -95,6 +98,7 @@ impl ClusterState {
                 name: name.clone(),
                 image,
                 initiator: node.initiator.clone(),
+                disk: instance.disk.as_ref().map(|disk| disk.address.clone()),
             }),
             Some((Boot { image: name, .. }, Err(why))) => {
                 BootRole::Waits { why: format!("image {name} of {instance_name}: {why}") }
@@ -205,6 +209,7 @@ pub(crate) mod tests {
             runners_up: vec![],
             shutdown: None,
             start: Start::Kexec,
+            rollback: None,
         };
         let mut plan = Plan {
             id: PlanId(7),

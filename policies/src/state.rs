@@ -2,17 +2,18 @@
 
 use crate::access::Access;
 use crate::command::{Documents, DrillResult, Pause, Rejected};
-use crate::plan::{Evidence, FenceProof, Intent, Phase, Plan, Start, Verdict};
+use crate::plan::{Evidence, FenceProof, Intent, Older, Phase, Plan, Start, Verdict};
 use crate::policy::Policy;
 use crate::records::{Record, Records};
 use crate::waiting::Waiting;
+use crate::window::second;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use vocabulary::words::*;
-use vocabulary::{Action, Capabilities, Instance, Level, Node, Provider, Wiring};
+use vocabulary::{Action, Bytes, Capabilities, CopyStage, Instance, Level, Node, Provider, Volume, Wiring};
 
 /// Finished plans that are kept for `hactl failover list`; older ones are only in the history.
 pub const PLANS_KEPT_MAX: usize = 500;
@@ -291,7 +292,7 @@ impl Record for InstanceRecord {
     }
 
     fn is_restless(&self) -> bool {
-        self.evacuate.is_some() || self.backing_up().is_some()
+        self.evacuate.is_some() || self.backing_up().is_some() || self.lacks_disk_volume()
     }
 
     fn home(&self) -> Option<&NodeId> {
@@ -399,6 +400,62 @@ pub struct InstanceRecord {
     /// What operators ordered to be kept of its volumes, oldest first; the newest of it.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<Backup>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copy: Option<Box<DiskCopy>>,
+}
+
+impl InstanceRecord {
+    /// True while the volume for the copy of its disk is still to be made.
+    pub(crate) fn lacks_disk_volume(&self) -> bool {
+        self.copy.is_some() && self.instance.disk.is_none()
+    }
+}
+
+/// The copy of an instance's local disk (`disk_copy.rs`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskCopy {
+    pub volume: Volume,
+    /// Of the disk.
+    pub size: Bytes,
+    /// The placement in which the instance started from a disk of its own. In later ones it starts from the copy's kernel.
+    pub began: Epoch,
+    pub stage: CopyStage,
+    /// The entry that set the stage, and its time.
+    pub version: LogIndex,
+    pub since: Wall,
+    pub was_whole: bool,
+    /// What a spare could start from while the copy is not whole.
+    pub older: Option<Older>,
+    /// How far the volume is while it is being copied to; how far the local disk is while the volume is whole.
+    pub percent: Option<u8>,
+    /// What the guard says an operator has to mend.
+    pub trouble: Option<String>,
+}
+
+impl DiskCopy {
+    /// False while the volume holds no state that the disk ever had.
+    pub(crate) fn is_consistent(&self) -> bool {
+        self.stage == CopyStage::Whole || self.older.is_some_and(|older| older.snapshot.is_none())
+    }
+}
+
+impl fmt::Display for DiskCopy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.stage, self.older) {
+            (CopyStage::Whole, _) if self.percent.is_some() => {
+                write!(f, "whole; the local disk is being filled")
+            }
+            (CopyStage::Whole, _) => write!(f, "whole"),
+            (CopyStage::Apart, Some(older)) => write!(f, "behind since {}", second(older.as_of)),
+            (CopyStage::Apart, None) => write!(f, "incomplete, and waiting for its volume"),
+            (CopyStage::Copying, Some(older)) => {
+                write!(f, "behind since {}, and catching up", second(older.as_of))
+            }
+            (CopyStage::Copying, None) if self.was_whole => write!(f, "catching up"),
+            (CopyStage::Copying, None) => write!(f, "being made"),
+        }?;
+        self.percent.map_or(Ok(()), |percent| write!(f, ", {percent} %"))
+    }
 }
 
 /// The same as it is stored: without a policy in snapshots of before policies were selected.
@@ -412,13 +469,15 @@ struct StoredInstance {
     policy: Option<PolicyId>,
     #[serde(default)]
     backups: Vec<Backup>,
+    #[serde(default)]
+    copy: Option<Box<DiskCopy>>,
 }
 
 impl From<StoredInstance> for InstanceRecord {
     fn from(stored: StoredInstance) -> Self {
-        let StoredInstance { instance, node, epoch, evacuate, policy, backups } = stored;
+        let StoredInstance { instance, node, epoch, evacuate, policy, backups, copy } = stored;
         let policy = policy.or_else(|| instance.policy.clone()).unwrap_or_default();
-        InstanceRecord { instance, node, epoch, evacuate, policy, backups }
+        InstanceRecord { instance, node, epoch, evacuate, policy, backups, copy }
     }
 }
 
@@ -430,6 +489,9 @@ pub struct Evacuation {
     /// How long the node's system has to shut down before the node is fenced; absent: it is fenced at once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shutdown: Option<Millis>,
+    /// The backup that its volumes are put back to on the way.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<BackupId>,
 }
 
 /// A policy and its version.

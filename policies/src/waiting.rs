@@ -1,7 +1,7 @@
 //! Why nothing happens. The same sentence appears in the log, the metric, `hactl explain` and the scenario files.
 
 use crate::policy::After;
-use crate::window::{Hour, minute};
+use crate::window::{Hour, minute, second};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use vocabulary::plural::counted;
@@ -135,6 +135,13 @@ pub enum Waiting {
         /// When it begins without an answer.
         unapproved_after: After,
     },
+    /// The policy protects the local disk, and there is no copy that a spare could start from.
+    NoDiskCopy {
+        /// False: the node's guard has not reported.
+        is_begun: bool,
+    },
+    /// The copy of the local disk lacks more than the policy allows to lose.
+    DiskBehind { instance: InstanceId, as_of: Wall },
     /// No spare fits.
     NoFittingSpare {
         /// Each node that was looked at and what it misses.
@@ -334,6 +341,21 @@ impl fmt::Display for Waiting {
                     After::Time(after) => write!(f, "; it starts without approval after {after}"),
                 }
             }
+            Waiting::NoDiskCopy { is_begun: false } => {
+                write!(
+                    f,
+                    "its local disk has no copy; run `ha-agent disk enable` on its node, and restart it"
+                )
+            }
+            Waiting::NoDiskCopy { is_begun: true } => {
+                write!(f, "the copy of its local disk is incomplete; its node must run until it is whole")
+            }
+            Waiting::DiskBehind { instance, as_of } => write!(
+                f,
+                "the copy of its local disk is behind: a spare would lose what was written after {}; \
+                 to accept that, run `hactl failover approve {instance}`",
+                second(*as_of)
+            ),
             Waiting::NoFittingSpare { missing } if missing.is_empty() => write!(f, "no spare left"),
             Waiting::NoFittingSpare { missing } => {
                 write!(f, "no spare fits")?;

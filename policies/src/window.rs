@@ -124,6 +124,11 @@ impl Hour {
     }
 }
 
+/// A point in time to the second: `Mon 2026-11-30 08:00:07 UTC`.
+pub(crate) fn second(at: Wall) -> String {
+    minute(at).replace(" UTC", &format!(":{:02} UTC", at.0 % MINUTE / 1000))
+}
+
 /// A point in time to the minute: `Mon 2026-11-30 08:00 UTC`.
 pub(crate) fn minute(at: Wall) -> String {
     let (days, minutes) = (at.0 / (DAY * MINUTE), at.0 / MINUTE % DAY);

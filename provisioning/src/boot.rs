@@ -52,6 +52,8 @@ impl Boot {
             Wish::Revoked { .. }
             | Wish::Attached { .. }
             | Wish::Snapshot { .. }
+            | Wish::Made { .. }
+            | Wish::Restored { .. }
             | Wish::PortClosed { .. }
             | Wish::PortOpen { .. }
             | Wish::VifAttached { .. }

@@ -400,6 +400,7 @@ impl Scribe<'_> {
             needs: BTreeMap::new(),
             requires: Requirements::default(),
             member: None,
+            disk: None,
         }))
     }
 

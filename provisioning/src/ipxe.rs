@@ -91,6 +91,7 @@ goto ask
                 name: "debian".to_owned(),
                 image,
                 initiator: initiator.map(str::to_owned),
+                disk: None,
             })
         };
         let standby =

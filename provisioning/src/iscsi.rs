@@ -86,7 +86,11 @@ impl Iscsi {
 
 fn of_a_volume(wish: &Wish) -> Result<(), ProviderError> {
     match wish {
-        Wish::Revoked { .. } | Wish::Attached { .. } | Wish::Snapshot { .. } => Ok(()),
+        Wish::Revoked { .. }
+        | Wish::Attached { .. }
+        | Wish::Snapshot { .. }
+        | Wish::Made { .. }
+        | Wish::Restored { .. } => Ok(()),
         Wish::PortClosed { .. }
         | Wish::PortOpen { .. }
         | Wish::VifAttached { .. }

@@ -352,6 +352,10 @@ fn clouds_only(wish: &Wish) -> ProviderError {
     ProviderError::Configuration(format!("only a cloud can {wish}"))
 }
 
+fn storage_hosts_only(wish: &Wish) -> ProviderError {
+    ProviderError::Configuration(format!("only a provider of kind `iscsi` can {wish}"))
+}
+
 /// Time since `start` in our unit.
 fn waited(start: Instant) -> Millis {
     Millis(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX))

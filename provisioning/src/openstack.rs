@@ -90,6 +90,7 @@ impl Openstack {
             }
             Wish::Claimed { holder, .. } => self.is_claimed(holder, deadline).await,
             Wish::Cleaned { holder } => self.is_clean(holder, deadline).await,
+            Wish::Made { .. } | Wish::Restored { .. } => Err(crate::storage_hosts_only(wish)),
             Wish::PortOpen { .. } => Err(unable(wish)),
         }
     }
@@ -121,6 +122,7 @@ impl Openstack {
             }
             Wish::Claimed { node, holder } => self.claim(wish, (node, holder), permit, deadline).await,
             Wish::Cleaned { holder } => self.clean(wish, holder, permit, deadline).await,
+            Wish::Made { .. } | Wish::Restored { .. } => Err(crate::storage_hosts_only(wish)),
             Wish::PortOpen { .. } => Err(unable(wish)),
         }
     }

@@ -12,7 +12,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
-use vocabulary::{Check, Epoch, Finding, InstanceId, LogIndex, Permit, Refusal, SnapshotName, vlans};
+use vocabulary::{Bytes, Check, Epoch, Finding, InstanceId, LogIndex, Permit, Refusal, SnapshotName, vlans};
 use zeroize::Zeroizing;
 
 /// Longest time for a connection. Loopback connects in microseconds; what takes this long is not there.
@@ -34,6 +34,9 @@ pub struct VolumeState {
     /// Why somebody who is not listed may still reach the disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unprovable: Option<String>,
+    /// Where nodes reach a volume that was made for a member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
 }
 
 impl VolumeState {
@@ -50,6 +53,31 @@ pub enum VolumeChange {
     Attach { initiator: String, token: LogIndex },
     /// Take the initiator's right and drop its sessions.
     Revoke { initiator: String, token: LogIndex },
+}
+
+/// Make a volume unless it is there, and attach it. Only `ha-storage` can.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewVolume {
+    pub size: Bytes,
+    pub initiator: String,
+    pub token: LogIndex,
+}
+
+/// Put a volume that nobody has back to a snapshot. Only `ha-storage` can.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RestoreChange {
+    pub name: SnapshotName,
+    pub token: LogIndex,
+}
+
+/// Whether a volume can be restored, and has been.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreState {
+    pub snapshots: BTreeSet<SnapshotName>,
+    /// The snapshot that it was put back to, if nobody has had it since.
+    pub restored: Option<SnapshotName>,
 }
 
 /// What the array says of a volume's snapshots.
@@ -226,6 +254,24 @@ impl Rack {
                 let state: SnapshotState = self.read(&doing, path, deadline).await?;
                 Ok(State::new(state.snapshots.contains(name), read_snapshots(&state)))
             }
+            Wish::Made { volume, holder, .. } => {
+                let found = self.find::<VolumeState>(&doing, ["volumes", volume.as_str()], deadline).await?;
+                let made =
+                    found.ok().filter(|state| is_attached(state, holder)).and_then(|state| state.address);
+                Ok(State::new(made.is_some(), made.unwrap_or_else(|| "not created".to_owned())))
+            }
+            Wish::Restored { name, .. } => match self.read(&doing, path, deadline).await? {
+                RestoreState { restored, .. } if restored == Some(*name) => {
+                    Ok(State::new(true, format!("as in {name}")))
+                }
+                RestoreState { snapshots, .. } if snapshots.contains(name) => {
+                    Ok(State::new(false, "not restored".to_owned()))
+                }
+                RestoreState { .. } => {
+                    let why = Refusal::DeviceRefused(format!("it has no snapshot {name}"));
+                    Err(ProviderError::Refused { doing, why })
+                }
+            },
             Wish::PortClosed { .. } => {
                 let state: PortState = self.read(&doing, path, deadline).await?;
                 Ok(State::new(state.setting == PortSetting::Closed, read_port(&state))
@@ -436,6 +482,8 @@ fn place(wish: &Wish) -> [&str; 2] {
         Wish::PortClosed { port, .. } | Wish::PortOpen { port, .. } | Wish::VifAttached { port, .. } => {
             ["ports", port]
         }
+        Wish::Made { volume, .. } => ["new-volumes", volume.as_str()],
+        Wish::Restored { volume, .. } => ["restores", volume.as_str()],
         Wish::Boots { node, .. } => ["boot", node.as_str()],
         Wish::Claimed { holder, .. } | Wish::Cleaned { holder } => ["nodes", holder],
     }
@@ -453,6 +501,10 @@ fn encode(wish: &Wish, token: LogIndex) -> Result<Vec<u8>, serde_json::Error> {
         Wish::Snapshot { name, keep, .. } => {
             serde_json::to_vec(&SnapshotChange { name: *name, keep: *keep, token })
         }
+        Wish::Made { size, holder, .. } => {
+            serde_json::to_vec(&NewVolume { size: *size, initiator: holder.clone(), token })
+        }
+        Wish::Restored { name, .. } => serde_json::to_vec(&RestoreChange { name: *name, token }),
         Wish::PortClosed { .. } => serde_json::to_vec(&PortChange { setting: PortSetting::Closed, token }),
         Wish::PortOpen { vlan, tagged, mac, .. } => {
             let setting = PortSetting::Open { vlan: *vlan, tagged: tagged.clone(), mac: mac.clone() };

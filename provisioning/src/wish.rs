@@ -6,7 +6,9 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use vocabulary::{Action, Epoch, InstanceId, NodeId, Refusal, SnapshotName, VolumeId, vlans};
+use vocabulary::{
+    Action, BOOT_AREA, Bytes, Epoch, InstanceId, NodeId, Refusal, SnapshotName, VolumeId, vlans,
+};
 
 /// A state that a provider is to be in.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +35,10 @@ pub enum Wish {
         /// How many of our snapshots of that kind the volume has at most once it was made.
         keep: u32,
     },
+    /// The volume exists and is the holder's alone. The reading is its address.
+    Made { volume: VolumeId, size: Bytes, holder: String },
+    /// The volume is as in this snapshot, and nobody has had it since. Looking is refused if that cannot be done.
+    Restored { volume: VolumeId, name: SnapshotName },
     /// The port passes nothing (R9).
     PortClosed {
         /// The port's name at the provider.
@@ -109,6 +115,13 @@ impl Wish {
             Action::Snapshot { volume, name, keep, .. } => {
                 Ok(Wish::Snapshot { volume: volume.clone(), name: *name, keep: *keep })
             }
+            Action::MakeVolume { node, volume, size, .. } => {
+                let size = Bytes(size.0.saturating_add(BOOT_AREA.0));
+                Ok(Wish::Made { volume: volume.clone(), size, holder: holder(node)? })
+            }
+            Action::Restore { volume, name, .. } => {
+                Ok(Wish::Restored { volume: volume.clone(), name: *name })
+            }
             Action::ClosePort { port, .. } => Ok(Wish::PortClosed { port: port.clone(), holder: known() }),
             Action::AttachVif { node, port, vif, .. } => {
                 Ok(Wish::VifAttached { port: port.clone(), vif: vif.clone(), holder: holder(node)? })
@@ -143,6 +156,8 @@ impl fmt::Display for Wish {
             Wish::Revoked { volume, holder } => write!(f, "revoke {volume} from {holder}"),
             Wish::Attached { volume, holder, .. } => write!(f, "attach {volume} to {holder}"),
             Wish::Snapshot { volume, name, .. } => write!(f, "create snapshot {name} of {volume}"),
+            Wish::Made { volume, holder, .. } => write!(f, "create {volume} for {holder}"),
+            Wish::Restored { volume, name } => write!(f, "restore {volume} from {name}"),
             Wish::VifAttached { port, vif, holder } => write!(f, "attach VIF {vif} to {port} of {holder}"),
             Wish::PortClosed { port, .. } => write!(f, "close port {port}"),
             Wish::PortOpen { port, vlan, tagged, .. } => {

@@ -171,7 +171,7 @@ function remedies(reason, node, instance, policy, group) {
       ['Or raise the limit', 'The policy’s page shows which failovers that would start.', button(`policies/${policy}`, 'Policy')]];
   }
   if (reason?.code === 'no_fitting_spare') return [['Add a spare that fits', 'The move then begins by itself.'], repair];
-  if (reason?.code === 'approval') return [['Approve the move', NEXT_STEPS.approval, orderButton('approve', instance, { class: 'main' })], repair];
+  if (['approval', 'disk_behind'].includes(reason?.code)) return [['Approve the move', NEXT_STEPS[reason.code], orderButton('approve', instance, { class: 'main' })], repair];
   return [['Remove the obstacle', NEXT_STEPS[reason?.code] ?? sentence(cap(why(reason)))], move, repair];
 }
 

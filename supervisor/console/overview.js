@@ -17,6 +17,8 @@ const BY_ITSELF = 'Wait: the cluster goes on by itself.';
 export const NEXT_STEPS = {
   no_fitting_spare: 'Add or free a spare that has what the instance needs.',
   approval: 'Approve the move if the node is really broken.',
+  disk_behind: 'Repair the node or its storage, or approve the move and lose the newest writes.',
+  no_disk_copy: 'Its node has to run, with its guard, until the copy is whole.',
   disarmed: 'Switch automatic failover on, or move it yourself.',
   maintenance: 'End the maintenance when the work is done.',
   shadow: 'Its policy only watches. Move it yourself, or change the policy’s mode.',

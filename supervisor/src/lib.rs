@@ -15,6 +15,7 @@ pub mod concerns;
 pub mod config;
 mod consoles;
 pub mod daemon;
+pub mod disks;
 pub mod document;
 mod drift;
 pub mod executor;

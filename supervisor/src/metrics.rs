@@ -232,6 +232,8 @@ impl Metrics {
             | Command::Access(_)
             | Command::Retire { .. }
             | Command::Backup { .. }
+            | Command::Restore { .. }
+            | Command::Disk { .. }
             | Command::TookOver { .. } => {}
         }
     }

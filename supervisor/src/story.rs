@@ -100,6 +100,7 @@ pub(crate) fn mid_failover() -> Story {
         runners_up: vec![(name("n3"), "cordoned".into())],
         shutdown: None,
         start: Start::PowerOn,
+        rollback: None,
     };
     let plan = PlanId(story.leads(60, Step::Begin(Box::new(decision))).0);
     let (rack, n1): (ProviderId, NodeId) = (name("rack"), name("n1"));

@@ -40,6 +40,11 @@ impl Checker for Attach {
             Fact::Sent { deed: Deed::Snapshot { volume, name: SnapshotName::Backup(_) }, .. } => {
                 return in_peace(scene, volume);
             }
+            Fact::Struck { deed: Deed::Restore { volume, .. } }
+                if !scene.truth.live_writers(volume).is_empty() =>
+            {
+                return Err(format!("{volume} is restored while a node can write to it"));
+            }
             Fact::Sent { deed, .. } if deed.gives() => return given(scene, deed),
             _ => {}
         }
@@ -85,7 +90,7 @@ fn still(scene: &Scene, volume: &VolumeId) -> Result<(), String> {
 
 /// A failover goes before a backup: none is sent while one is about the volume's instance or its node.
 fn in_peace(scene: &Scene, volume: &VolumeId) -> Result<(), String> {
-    let has_it = |record: &&InstanceRecord| record.instance.volumes.iter().any(|it| it.volume == *volume);
+    let has_it = |record: &&InstanceRecord| record.instance.all_volumes().any(|it| it.volume == *volume);
     for record in scene.state.instances.values().filter(has_it) {
         let name = &record.instance.name;
         let plan = scene.state.plan_of_instance(name).or_else(|| scene.state.plan_of_node(&record.node));
@@ -113,7 +118,7 @@ impl Attach {
             scene.sometimes("a node is fenced without an instance to move");
         }
         let instance = plan.decision.instance.as_ref().and_then(|name| scene.state.instances.get(name));
-        for volume in instance.iter().flat_map(|record| &record.instance.volumes) {
+        for volume in instance.iter().flat_map(|record| record.instance.all_volumes()) {
             if scene.truth.writers.get(&volume.volume).is_some_and(|nodes| nodes.contains(from)) {
                 return Err(format!("{} is proven, but {from} can still write {}", plan.id, volume.volume));
             }

@@ -36,6 +36,15 @@ pub enum Deed {
         volume: VolumeId,
         name: SnapshotName,
     },
+    /// Create the volume, and attach it.
+    Make {
+        volume: VolumeId,
+        holder: NodeId,
+    },
+    Restore {
+        volume: VolumeId,
+        name: SnapshotName,
+    },
     Attach {
         node: NodeId,
         volume: VolumeId,
@@ -75,6 +84,8 @@ impl Deed {
                 Deed::Attach { node: node(holder), volume: volume.clone() }
             }
             Wish::Snapshot { volume, name, .. } => Deed::Snapshot { volume: volume.clone(), name: *name },
+            Wish::Made { volume, holder, .. } => Deed::Make { volume: volume.clone(), holder: node(holder) },
+            Wish::Restored { volume, name } => Deed::Restore { volume: volume.clone(), name: *name },
             Wish::PortClosed { port, holder: _ } => Deed::Close { node: node(port) },
             Wish::PortOpen { port, vlan, .. } => Deed::Open { node: node(port), vlan: *vlan },
             Wish::Boots { node, instance, epoch, .. } => {
@@ -97,6 +108,8 @@ impl Deed {
             Action::PowerOn { node } => Deed::PowerOn { node },
             Action::Revoke { node, volume, .. } => Deed::Revoke { node, volume },
             Action::Snapshot { volume, name, .. } => Deed::Snapshot { volume, name },
+            Action::MakeVolume { node, volume, .. } => Deed::Make { volume, holder: node },
+            Action::Restore { volume, name, .. } => Deed::Restore { volume, name },
             Action::Attach { node, volume, .. } => Deed::Attach { node, volume },
             Action::ClosePort { node, .. } => Deed::Close { node },
             Action::OpenPort { node, vlan, .. } => Deed::Open { node, vlan },
@@ -106,7 +119,7 @@ impl Deed {
 
     pub fn node(&self) -> Option<&NodeId> {
         match self {
-            Deed::Snapshot { .. } => None,
+            Deed::Snapshot { .. } | Deed::Make { .. } | Deed::Restore { .. } => None,
             Deed::PowerOff { node }
             | Deed::ShutDown { node }
             | Deed::Interrupt { node }
@@ -126,7 +139,11 @@ impl Deed {
             | Deed::ShutDown { node }
             | Deed::Interrupt { node }
             | Deed::PowerOn { node } => format!("power of {node}"),
-            Deed::Revoke { volume, .. } | Deed::Snapshot { volume, .. } | Deed::Attach { volume, .. } => {
+            Deed::Make { volume, .. }
+            | Deed::Restore { volume, .. }
+            | Deed::Revoke { volume, .. }
+            | Deed::Snapshot { volume, .. }
+            | Deed::Attach { volume, .. } => {
                 format!("volume {volume}")
             }
             Deed::Close { node } | Deed::Open { node, .. } => format!("port of {node}"),
@@ -141,6 +158,8 @@ impl Deed {
             | Deed::Interrupt { .. }
             | Deed::Revoke { .. }
             | Deed::Close { .. }
+            | Deed::Make { .. }
+            | Deed::Restore { .. }
             | Deed::Snapshot { .. } => false,
             Deed::PowerOn { .. } | Deed::Attach { .. } | Deed::Open { .. } | Deed::Boot { .. } => true,
         }
@@ -156,6 +175,8 @@ impl fmt::Display for Deed {
             Deed::PowerOn { node } => write!(f, "power on {node}"),
             Deed::Revoke { node, volume } => write!(f, "revoke {volume} from {node}"),
             Deed::Snapshot { volume, name } => write!(f, "keep {volume} as snapshot {name}"),
+            Deed::Make { volume, holder } => write!(f, "create {volume} for {holder}"),
+            Deed::Restore { volume, name } => write!(f, "restore {volume} from {name}"),
             Deed::Attach { node, volume } => write!(f, "attach {volume} to {node}"),
             Deed::Close { node } => write!(f, "close the port of {node}"),
             Deed::Open { node, vlan } => write!(f, "open the port of {node} into vlan {vlan}"),
@@ -180,6 +201,21 @@ pub enum Fact {
     Port {
         node: NodeId,
         vlan: Option<u16>,
+    },
+    /// An instance has started from its local disk or from the copy, with the data up to this write; `None`: torn data.
+    Mounted {
+        node: NodeId,
+        instance: InstanceId,
+        epoch: Epoch,
+        number: Option<u64>,
+    },
+    /// A write to a local disk was acknowledged.
+    Wrote {
+        node: NodeId,
+        instance: InstanceId,
+        number: u64,
+        /// The copy did not get it.
+        is_alone: bool,
     },
     /// A command left a member.
     Sent {
@@ -303,6 +339,16 @@ impl fmt::Display for Fact {
             }
             Fact::Port { node, vlan: Some(vlan) } => write!(f, "world  {node} is in vlan {vlan}"),
             Fact::Port { node, vlan: None } => write!(f, "world  {node} is in no network"),
+            Fact::Mounted { node, instance, number, .. } => {
+                write!(f, "world  {node} starts {instance} from write {number:?}")
+            }
+            Fact::Wrote { node, number, is_alone, .. } => {
+                write!(
+                    f,
+                    "world  {node} acknowledges write {number}{}",
+                    if *is_alone { " alone" } else { "" }
+                )
+            }
             Fact::Sent { member, deed, token: Some(token) } => write!(f, "{member} do  {deed} ({token})"),
             Fact::Sent { member, deed, token: None } => write!(f, "{member} do  {deed}"),
             Fact::Struck { deed } => write!(f, "world  {deed}: takes effect"),

@@ -22,7 +22,10 @@ impl Checker for Intent {
         let Fact::Sent { member, deed, token } = fact else { return Ok(()) };
         let planned = scene.state.plans.values().flat_map(|plan| &plan.intents);
         let backups = scene.state.instances.values().flat_map(|record| &record.backups);
-        let intents = planned.chain(backups.flat_map(|backup| &backup.intents));
+        let errands =
+            scene.state.nodes.values().flat_map(|record| &record.errands).map(|errand| &errand.intent);
+        let makes = errands.filter(|_| matches!(deed, Deed::Make { .. }));
+        let intents = planned.chain(backups.flat_map(|backup| &backup.intents)).chain(makes);
         let mut ours = intents.filter(|intent| Deed::by(&intent.action).as_ref() == Some(deed));
         match ours.any(|intent| token.is_none_or(|token| token == intent.token)) {
             true => Ok(()),

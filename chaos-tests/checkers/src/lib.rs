@@ -23,6 +23,7 @@ mod intent;
 mod judged;
 mod linear;
 mod log;
+mod mirror;
 mod plans;
 mod quarantine;
 mod quorum;
@@ -32,6 +33,7 @@ mod writer;
 
 pub use fact::{Answer, Deed, Fact, Request, Warning};
 pub use forgotten::Forgotten;
+pub use mirror::Mirror;
 pub use quorum::Quorum;
 pub use truth::Truth;
 
@@ -118,6 +120,16 @@ pub const INTERESTING_INSIDE: [&str; 6] = [
     "a member returns on a spare",
     "a running member is stopped",
     "everything is off, then on",
+];
+
+/// The same where instances run from local disks.
+pub const INTERESTING_WITH_DISKS: [&str; 6] = [
+    "a node fails in mid-round",
+    "a node fails while its copy is behind",
+    "a node gets leave to go on alone",
+    "a spare starts from a whole copy",
+    "a spare starts from an older state",
+    "an instance is restored from a backup",
 ];
 
 pub trait Checker: fmt::Debug + Send {

@@ -49,6 +49,8 @@ impl Truth {
             | Fact::Applied { .. }
             | Fact::Installed { .. }
             | Fact::Viewed { .. }
+            | Fact::Mounted { .. }
+            | Fact::Wrote { .. }
             | Fact::Asked { .. }
             | Fact::Answered { .. }
             | Fact::Copied { .. }

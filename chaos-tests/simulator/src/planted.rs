@@ -97,6 +97,7 @@ enum Judged {
     #[default]
     Safety,
     Liveness,
+    Disks,
 }
 
 #[derive(Debug, Deserialize)]
@@ -414,6 +415,7 @@ pub fn hunt(program: &Path, bug: &Bug, jobs: usize) -> Outcome {
     let mode = match bug.mode {
         Judged::Safety => Mode::Safety,
         Judged::Liveness => Mode::Liveness,
+        Judged::Disks => Mode::Disks,
     };
     let mut runs: Vec<Run> = (1..=bug.seeds_max).map(|seed| Run::whole(seed, mode)).collect();
     runs.sort_by_key(|run| Some(run.seed) != bug.seed);

@@ -76,6 +76,8 @@ impl Ground {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::MakeVolume { .. }
+            | Action::Restore { .. }
             | Action::SetBoot { .. } => {}
         }
     }
@@ -118,6 +120,8 @@ impl Ground {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::MakeVolume { .. }
+            | Action::Restore { .. }
             | Action::SetBoot { .. } => (true, read),
         };
         shown.then_some(Outcome::Done(seen))

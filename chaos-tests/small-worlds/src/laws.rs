@@ -76,8 +76,10 @@ fn given_after_proof(state: &ClusterState) -> bool {
         | Action::ClosePort { .. }
         | Action::Claim { .. }
         | Action::Clean { .. }
+        | Action::MakeVolume { .. }
         | Action::Interrupt { .. } => false,
-        Action::Snapshot { .. }
+        Action::Restore { .. }
+        | Action::Snapshot { .. }
         | Action::Attach { .. }
         | Action::OpenPort { .. }
         | Action::AttachVif { .. }

@@ -396,6 +396,8 @@ impl World {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::MakeVolume { .. }
+            | Action::Restore { .. }
             | Action::SetBoot { .. }
             | Action::PowerOn { .. } => false,
         };

@@ -104,6 +104,9 @@ impl Story {
                 port,
                 change: PortChange { setting: PortSetting::Open { vlan, tagged, mac }, token },
             },
+            Action::MakeVolume { .. } | Action::Restore { .. } => {
+                return Seen::ReadBack("the rack has no storage host".to_owned());
+            }
             Action::AttachVif { .. } | Action::Claim { .. } | Action::Clean { .. } => {
                 return Seen::ReadBack("the rack has no cloud".to_owned());
             }
@@ -132,6 +135,7 @@ impl Story {
             runners_up: Vec::new(),
             shutdown: None,
             start: Start::PowerOn,
+            rollback: None,
         };
         let plan = PlanId(self.lead(Step::Begin(Box::new(decision))).0);
         self.steps(plan);

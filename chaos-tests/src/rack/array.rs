@@ -121,6 +121,7 @@ impl Array {
             sessions,
             newest: volume.newest,
             unprovable: None,
+            address: None,
         })
     }
 

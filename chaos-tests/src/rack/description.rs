@@ -346,6 +346,7 @@ impl InstanceDescription {
             needs: BTreeMap::new(),
             requires: Default::default(),
             member: None,
+            disk: None,
         }
     }
 }

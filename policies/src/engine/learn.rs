@@ -64,6 +64,15 @@ impl Engine {
         if result.is_err() {
             return;
         }
+        // The instance has one more volume to check.
+        if let Command::Lead { step: Step::Resolve { token, .. }, .. } = &proposal.command
+            && self
+                .state
+                .operation(*token)
+                .is_some_and(|it| matches!(it.intent.action, vocabulary::Action::MakeVolume { .. }))
+        {
+            self.recheck(now);
+        }
         if let Some(Operation { owner, .. }) = self.state.operation(index) {
             self.memory.intents.insert(index, (now, None));
             if let Owner::Failover(plan) = owner {
@@ -104,7 +113,13 @@ impl Engine {
             }
             // It begins with a fresh reading.
             Command::Drill { node, .. } => self.polls.set(node, Some(now)),
-            Command::ByHand { .. }
+            // A copy that is given up takes its volume with it.
+            Command::Disk { report, .. } if report.mirror == vocabulary::Mirror::Unguarded => {
+                self.recheck(now);
+            }
+            Command::Disk { .. }
+            | Command::Restore { .. }
+            | Command::ByHand { .. }
             | Command::Note { .. }
             | Command::Piece { last: false, .. }
             | Command::Forced { .. }

@@ -7,11 +7,23 @@ use crate::command::{Owner, Step};
 use crate::plan::Intent;
 use crate::policy::Policy;
 use crate::state::{InstanceRecord, NodeRecord, NodeState};
-use crate::steps::errand::Row;
+use crate::steps::errand::{MAKE_VOLUME, Row};
 use crate::waiting::{Subject, Waiting};
-use vocabulary::{Bearing, Doubt, Effect, Millis, Outcome, Refusal};
+use vocabulary::{Action, Bearing, Doubt, Effect, Millis, Outcome, Refusal};
+
+/// The pause before a volume that could not be made is asked for again. Lower: more entries in the log. Higher: later protection.
+const MAKE_AGAIN: Millis = Millis(15_000);
 
 impl Desk<'_> {
+    pub(super) fn make_disk_volume(&self, record: &InstanceRecord, wishes: &mut Wishes) {
+        let home = self.state.nodes.get(&record.node).filter(|_| record.lacks_disk_volume());
+        let Some(home) = home.filter(|home| !home.is_ordered()) else { return };
+        match home.ordered().rfind(|intent| matches!(intent.action, Action::MakeVolume { .. })) {
+            Some(last) => self.again_after(MAKE_AGAIN, home, last, &MAKE_VOLUME, wishes),
+            None => self.run(&MAKE_VOLUME, home, wishes),
+        }
+    }
+
     /// Begins the row's errand, if the table has one for this node.
     pub(super) fn run(&self, row: &Row, record: &NodeRecord, wishes: &mut Wishes) {
         if let Ok(due) = (row.due)(self.state, record, self.wall) {

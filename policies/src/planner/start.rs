@@ -96,7 +96,10 @@ impl Desk<'_> {
         }
         let is_deployed = is_settled && self.boots_from_cloud_volume(plan);
         let (spare, started) = (&record.node.name, started.is_some());
-        let boots = self.state.carried(plan).is_some_and(|record| record.instance.boot.is_some());
+        let boots = self
+            .state
+            .carried(plan)
+            .is_some_and(|record| record.instance.boot.is_some() || record.instance.disk.is_some());
         let (has_agent, has_service) = (record.node.agent_key.is_some(), record.node.probe.http.is_some());
         let counts = |sight: &Sight| match sight {
             Sight::Alive { epoch: Epoch::STANDBY, .. } => false,

@@ -26,6 +26,7 @@ fn the_list_of_keys_is_the_document() {
     policy.acting.outside = Some(Mode::Shadow);
     policy.backups.kept = 3;
     policy.backups.every = Some(a_week());
+    policy.disks = LocalDisks { loss_max: Some(Millis(0)), provider: Some("san".parse().unwrap()) };
     policy.applies = Applies {
         tenants: ["acme".parse().unwrap()].into(),
         labels: [("tier".to_owned(), "gold".to_owned())].into(),

@@ -1,8 +1,8 @@
 //! The concrete actions of a failover's steps: which node, volumes and ports. Their order is in `failover.rs`.
 
-use crate::plan::{Cause, Plan, Start, isolation};
+use crate::plan::{Cause, Plan, Rollback, Start, isolation};
 use crate::state::{ClusterState, InstanceRecord};
-use vocabulary::{Action, Millis, Network, NodeId, ProviderId, SnapshotName, Vlans, VolumeId};
+use vocabulary::{Action, Millis, Network, NodeId, ProviderId, SnapshotName, Vlans, Volume, VolumeId};
 
 pub(super) fn shut_down(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     plan.decision.shutdown.map_or(vec![], |_| at_old_bmc(state, plan, |node| Action::ShutDown { node }))
@@ -44,6 +44,26 @@ pub(super) fn isolate(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     state.nodes.get(&plan.decision.from).map_or(vec![], |from| isolation(&from.node, instance))
 }
 
+pub(super) fn restore(state: &ClusterState, plan: &Plan) -> Vec<Action> {
+    let (Some(node), Some(record)) = (&plan.decision.spare, state.carried(plan)) else { return vec![] };
+    let restore = |volume: &Volume, name| {
+        let Volume { provider, volume } = volume.clone();
+        Action::Restore { node: node.clone(), provider, volume, name }
+    };
+    match &plan.decision.rollback {
+        None => vec![],
+        Some(Rollback::Backup(backup)) => record
+            .instance
+            .all_volumes()
+            .map(|volume| restore(volume, SnapshotName::Backup(*backup)))
+            .collect(),
+        Some(Rollback::Disk(older)) => {
+            let disk = record.instance.disk.as_ref().zip(older.snapshot);
+            Vec::from_iter(disk.map(|(disk, name)| restore(&disk.volume, name)))
+        }
+    }
+}
+
 pub(super) fn restart(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match (&plan.decision.spare, plan.decision.start) {
         (Some(spare), Start::Kexec | Start::PowerCycle) => power_offs(state, spare),
@@ -67,7 +87,7 @@ impl ClusterState {
         let spare = plan.decision.spare.as_ref().and_then(|spare| self.nodes.get(spare));
         let (Some(spare), Some(record)) = (spare, self.carried(plan)) else { return vec![] };
         let (node, instance) = (&spare.node.name, &record.instance);
-        let volumes = instance.volumes.iter().zip(0..).map(|(volume, index)| Action::Attach {
+        let volumes = instance.all_volumes().zip(0..).map(|(volume, index)| Action::Attach {
             node: node.clone(),
             provider: volume.provider.clone(),
             volume: volume.volume.clone(),
@@ -93,9 +113,10 @@ impl ClusterState {
     /// What gives the spare the instance's boot source, if it has one.
     pub(crate) fn boot_action(&self, plan: &Plan) -> Option<Action> {
         let instance = &self.carried(plan)?.instance;
-        let boot = instance.boot.as_ref()?;
+        let spare = &self.nodes.get(plan.decision.spare.as_ref()?)?.node;
+        let boot = instance.boot_on(spare)?;
         Some(Action::SetBoot {
-            node: plan.decision.spare.clone()?,
+            node: spare.name.clone(),
             provider: boot.provider.clone(),
             instance: instance.name.clone(),
             image: boot.image.clone(),
@@ -103,14 +124,19 @@ impl ClusterState {
         })
     }
 
-    /// What keeps the state of a volume before `attach` gives it to the spare, if the policy wants that and nobody may write
+    /// What keeps the state of a volume before `attach` gives it to the spare or restores it, if the policy wants that and nobody may write
     /// to it yet. What was asked for stays what it was, whatever the policy says by now (R1).
     pub(crate) fn snapshot_before(&self, plan: &Plan, attach: &Action) -> Option<Action> {
-        let Action::Attach { node, provider, volume, index: _ } = attach else { return None };
-        if plan.tried(attach) {
+        let (Action::Attach { node, provider, volume, .. } | Action::Restore { node, provider, volume, .. }) =
+            attach
+        else {
+            return None;
+        };
+        let of_it = |at: &ProviderId, of: &VolumeId| (at, of) == (provider, volume);
+        let restores_it = |action: &Action| matches!(action, Action::Restore { provider: at, volume: of, .. } if of_it(at, of));
+        if plan.tried(attach) || plan.intents.iter().any(|intent| restores_it(&intent.action)) {
             return None;
         }
-        let of_it = |at: &ProviderId, of: &VolumeId| (at, of) == (provider, volume);
         let keeps_it = |action: &&Action| matches!(action, Action::Snapshot { provider: at, volume: of, .. } if of_it(at, of));
         let asked = plan.intents.iter().map(|intent| &intent.action).find(keeps_it);
         let takeover = &self.policies.get(&plan.decision.policy.0)?.policy.takeover;

@@ -27,7 +27,8 @@ pub(crate) struct Due {
     event: String,
 }
 
-const ROWS: &[&Row] = &[&POWER_ON, &POWER_OFF, &SHUT_DOWN, &INTERRUPT, &CLAIM, &CLEAN, &SNAPSHOT];
+const ROWS: &[&Row] =
+    &[&POWER_ON, &POWER_OFF, &SHUT_DOWN, &INTERRUPT, &CLAIM, &CLEAN, &MAKE_VOLUME, &SNAPSHOT];
 
 const POWER_ON: Row = Row {
     is: |action| matches!(action, Action::PowerOn { .. }),
@@ -78,6 +79,17 @@ pub(crate) const CLEAN: Row = Row {
         Ok(Due { event: format!("{action}, released by {}", order.by), action, order: order.clone() })
     },
     limit: |_| CLEAN_WATCH_MAX,
+};
+
+pub(crate) const MAKE_VOLUME: Row = Row {
+    is: |action| matches!(action, Action::MakeVolume { .. }),
+    allows: |record, _| matches!(record.state, NodeState::Active { .. }),
+    due: |state, record, at| {
+        state.no_plan_about(&record.node.name)?;
+        let action = state.volume_maker(record).ok_or_else(|| wrong_state(record, "in need of a volume"))?;
+        Ok(Due { event: action.to_string(), action, order: Order::own("its disk is to have a copy", at) })
+    },
+    limit: |policy| policy.takeover.step_deadline,
 };
 
 /// One volume of a backup.

@@ -45,8 +45,19 @@ enum Sent {
     WhileNewest,
 }
 
-const ROWS: [&Row; 10] =
-    [&SHUT_DOWN, &DIAGNOSE, &CRASH_DUMP, &POWER_OFF, &ISOLATE, &SNAPSHOT, &GIVE, &BOOT, &RESTART, &POWER_ON];
+const ROWS: [&Row; 11] = [
+    &SHUT_DOWN,
+    &DIAGNOSE,
+    &CRASH_DUMP,
+    &POWER_OFF,
+    &ISOLATE,
+    &SNAPSHOT,
+    &RESTORE,
+    &GIVE,
+    &BOOT,
+    &RESTART,
+    &POWER_ON,
+];
 
 pub(crate) const SHUT_DOWN: Row = Row {
     is: |_, action| matches!(action, Action::ShutDown { .. }),
@@ -109,6 +120,16 @@ pub(crate) const SNAPSHOT: Row = Row {
     limit: |_, policy| policy.takeover.snapshot_max,
 };
 
+pub(crate) const RESTORE: Row = Row {
+    is: |_, action| matches!(action, Action::Restore { .. }),
+    actions: actions::restore,
+    phase: Phase::Moving,
+    needs: &[],
+    retried: true,
+    sent: Sent::InPhase,
+    limit: |_, policy| policy.backups.deadline,
+};
+
 /// Volumes, networks and, for a spare that is off, the boot source.
 pub(crate) const GIVE: Row = Row {
     is: |plan, action| {
@@ -117,7 +138,7 @@ pub(crate) const GIVE: Row = Row {
     },
     actions: ClusterState::move_actions,
     phase: Phase::Moving,
-    needs: &[],
+    needs: &[Need::Done(&RESTORE)],
     retried: true,
     sent: Sent::InPhase,
     limit: |_, policy| policy.takeover.step_deadline,

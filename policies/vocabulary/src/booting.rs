@@ -18,11 +18,16 @@ pub struct Booting {
     /// The name by which storage knows the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initiator: Option<String>,
+    /// The address of the volume with the copy of the instance's disk. Then `image` is the node's standby image, whose agent
+    /// starts the kernel that it finds there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<String>,
 }
 
 impl fmt::Display for Booting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} in {} from {}", self.instance, self.epoch, self.name)
+        let source = if self.disk.is_some() { "the copy of its disk" } else { &self.name };
+        write!(f, "{} in {} from {source}", self.instance, self.epoch)
     }
 }
 

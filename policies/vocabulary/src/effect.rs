@@ -1,5 +1,6 @@
 //! What is done to the world, and what its end taught us. Values only; carrying out is the body's work.
 
+use crate::capability::Bytes;
 use crate::snapshot::SnapshotName;
 use crate::words::*;
 use serde::{Deserialize, Serialize};
@@ -48,6 +49,10 @@ pub enum Action {
         /// How many snapshots of ours of that kind the volume has afterwards at most, this one included.
         keep: u32,
     },
+    /// Make a volume for the copy of a local disk of this size, and give it to the node. The reading is its address.
+    MakeVolume { node: NodeId, provider: ProviderId, volume: VolumeId, size: Bytes },
+    /// Put a volume that nobody has back to one of its snapshots, before the node gets it.
+    Restore { node: NodeId, provider: ProviderId, volume: VolumeId, name: SnapshotName },
     /// Give the node, and only this node, the volume.
     Attach {
         node: NodeId,
@@ -117,6 +122,8 @@ impl Action {
             | Action::Revoke { node, .. }
             | Action::ClosePort { node, .. }
             | Action::Snapshot { node, .. }
+            | Action::MakeVolume { node, .. }
+            | Action::Restore { node, .. }
             | Action::Attach { node, .. }
             | Action::OpenPort { node, .. }
             | Action::AttachVif { node, .. }
@@ -139,7 +146,9 @@ impl Action {
             | Action::ClosePort { .. }
             | Action::Clean { .. }
             | Action::Interrupt { .. } => Bearing::Takes,
-            Action::Attach { .. }
+            Action::MakeVolume { .. }
+            | Action::Restore { .. }
+            | Action::Attach { .. }
             | Action::OpenPort { .. }
             | Action::AttachVif { .. }
             | Action::SetBoot { .. }
@@ -159,6 +168,8 @@ impl Action {
                 matches!(seen, Seen::ReadBack(_) | Seen::Asked(_))
             }
             Action::Snapshot { .. }
+            | Action::MakeVolume { .. }
+            | Action::Restore { .. }
             | Action::Attach { .. }
             | Action::OpenPort { .. }
             | Action::AttachVif { .. }
@@ -199,6 +210,8 @@ impl fmt::Display for Action {
             Action::Revoke { node, volume, .. } => write!(f, "revoke {volume} from {node}"),
             Action::ClosePort { node, port, .. } => write!(f, "close port {port} of {node}"),
             Action::Snapshot { volume, name, .. } => write!(f, "snapshot {volume} as {name}"),
+            Action::MakeVolume { node, volume, .. } => write!(f, "create {volume} for {node}"),
+            Action::Restore { volume, name, .. } => write!(f, "restore {volume} from {name}"),
             Action::Attach { node, volume, .. } => write!(f, "attach {volume} to {node}"),
             Action::OpenPort { node, port, vlan, tagged, .. } => {
                 write!(f, "open port {port} of {node} on vlan {}", vlans(*vlan, tagged))

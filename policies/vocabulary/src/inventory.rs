@@ -1,6 +1,6 @@
 //! What the operator tells us of the world: nodes and instances. Facts and wishes, no beliefs.
 
-use crate::capability::Capabilities;
+use crate::capability::{Bytes, Capabilities};
 use crate::device::FenceDevice;
 use crate::http_url::HttpUrl;
 use crate::identity::Identity;
@@ -168,6 +168,9 @@ pub struct Instance {
     /// The member that runs inside it, with its directory on one of the volumes.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "one_member")]
     pub member: Option<MemberId>,
+    /// The copy of its local disk. The cluster sets this; in a document it is ignored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk: Option<DiskVolume>,
 }
 
 fn one_member<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<MemberId>, D::Error> {
@@ -176,6 +179,16 @@ fn one_member<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<Member
 }
 
 impl Instance {
+    /// Every volume that moves with it.
+    pub fn all_volumes(&self) -> impl Iterator<Item = &Volume> + Clone {
+        self.volumes.iter().chain(self.disk.as_ref().map(|disk| &disk.volume))
+    }
+
+    /// What a node boots to run it. One that starts from the copy of its disk goes through the node's standby image.
+    pub fn boot_on<'a>(&'a self, node: &'a Node) -> Option<&'a Boot> {
+        if self.disk.is_some() { node.standby.as_ref() } else { self.boot.as_ref() }
+    }
+
     /// True if whatever spare fits one of them fits the other, wherever they run.
     pub fn needs_the_same_as(&self, other: &Instance) -> bool {
         // All fields, so that a new one asks whether it is a need.
@@ -186,7 +199,8 @@ impl Instance {
             tenant: _,
             labels: _,
             member: _,
-            volumes,
+            volumes: _,
+            disk,
             networks,
             boot,
             needs,
@@ -194,10 +208,11 @@ impl Instance {
         } = self;
         let booted_by = |boot: &Option<Boot>| boot.as_ref().map(|boot| boot.provider.clone());
         let kinds = |networks: &[Network]| networks.iter().map(std::mem::discriminant).collect::<Vec<_>>();
-        let stores =
-            |volumes: &[Volume]| volumes.iter().map(|it| it.provider.clone()).collect::<BTreeSet<_>>();
+        let stores = |it: &Instance| it.all_volumes().map(|it| it.provider.clone()).collect::<BTreeSet<_>>();
+        let size = |disk: &Option<DiskVolume>| disk.as_ref().map(|disk| disk.size);
         kinds(networks) == kinds(&other.networks)
-            && stores(volumes) == stores(&other.volumes)
+            && stores(self) == stores(other)
+            && size(disk) == size(&other.disk)
             && booted_by(boot) == booted_by(&other.boot)
             && *needs == other.needs
             && *requires == other.requires
@@ -211,6 +226,17 @@ pub struct Volume {
     /// Who stores it.
     pub provider: ProviderId,
     pub volume: VolumeId,
+}
+
+/// The volume that holds the copy of a local disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DiskVolume {
+    pub volume: Volume,
+    /// Of the disk.
+    pub size: Bytes,
+    /// Where nodes reach it: `iscsi://HOST:PORT/TARGET/LUN`.
+    pub address: String,
 }
 
 /// The boot source of an instance.

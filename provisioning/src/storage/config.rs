@@ -4,6 +4,7 @@
 //! What it never does: it holds or shows no secret; those are in files of their own that nobody else may read.
 
 use super::disk::Disks;
+use super::made::NewVolumes;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -54,6 +55,11 @@ pub struct Config {
     /// copy is not. Only then are backups of volumes in use made.
     #[serde(default)]
     pub snapshot_in_use: bool,
+    /// True if the program also has the action `restore`.
+    #[serde(default)]
+    pub snapshot_restores: bool,
+    /// Where the volumes go that members ask for; absent: they get none.
+    pub new_volumes: Option<NewVolumes>,
     #[serde(default, rename = "volume")]
     pub volumes: Vec<VolumeConfig>,
     /// Who may be given volumes.
@@ -152,7 +158,7 @@ impl Config {
 
     /// Whether there is something behind every volume.
     pub(super) fn check_backings(&self) -> Result<(), ConfigError> {
-        self.volumes.iter().try_for_each(|volume| open(&volume.backing).map(drop))
+        self.all_volumes()?.iter().try_for_each(|volume| open(&volume.backing).map(drop))
     }
 
     /// Refuses two volumes on one disk. A backing that cannot be resolved yet is compared when it is used.
@@ -174,8 +180,24 @@ impl Config {
         self.initiators.iter().find(|initiator| initiator.name == name)
     }
 
-    pub(super) fn volume(&self, name: &str) -> Option<&VolumeConfig> {
-        self.volumes.iter().find(|volume| volume.name.as_str() == name)
+    pub(super) fn volume(&self, name: &str) -> Option<VolumeConfig> {
+        let made = || self.new_volume(name).filter(|volume| volume.backing.exists());
+        self.volumes.iter().find(|volume| volume.name.as_str() == name).cloned().or_else(made)
+    }
+
+    /// How a volume of this name is made, or was. `None` for a name that is configured, or that tgt could not take.
+    pub(super) fn new_volume(&self, name: &str) -> Option<VolumeConfig> {
+        let new = self.new_volumes.as_ref()?.describe(&name.parse().ok()?);
+        let is_taken = self.volumes.iter().any(|it| it.name == new.name || it.target == new.target);
+        (!is_taken && name.len() <= VOLUME_NAME_MAX).then_some(new)
+    }
+
+    /// Those that are configured, and those that were made.
+    pub(super) fn all_volumes(&self) -> Result<Vec<VolumeConfig>, ConfigError> {
+        let Some(new) = &self.new_volumes else { return Ok(self.volumes.clone()) };
+        let made = new.all().map_err(|source| ConfigError::Read { path: new.directory.clone(), source })?;
+        let made = made.into_iter().filter(|volume| self.new_volume(volume.name.as_str()).is_some());
+        Ok(self.volumes.iter().cloned().chain(made).collect())
     }
 
     fn check(&self) -> Result<(), ConfigError> {
@@ -184,6 +206,25 @@ impl Config {
             return bad(
                 "snapshot_in_use needs a snapshot_program; set one or remove snapshot_in_use".to_owned()
             );
+        }
+        if self.snapshot_restores && self.snapshot_program.is_none() {
+            return bad(
+                "snapshot_restores needs a snapshot_program; set one or remove snapshot_restores".to_owned()
+            );
+        }
+        if let Some(NewVolumes { directory, target_prefix, .. }) = &self.new_volumes {
+            let is_plain = directory.to_str().is_some_and(|path| !path.contains(char::is_control));
+            if !directory.is_absolute() || !is_plain {
+                return bad(format!("new_volumes: directory {directory:?} is not an absolute path"));
+            }
+            if self.volumes.iter().any(|volume| volume.backing.starts_with(directory)) {
+                return bad(format!(
+                    "new_volumes: {directory:?} holds a [[volume]]; give new volumes a directory of their own"
+                ));
+            }
+            if !is_iscsi_name(target_prefix) || target_prefix.len() + VOLUME_NAME_MAX >= NAME_MAX {
+                return bad(format!("new_volumes: {target_prefix:?} is not the start of a valid iSCSI name"));
+            }
         }
         match (&self.certificate, &self.key) {
             (Some(_), Some(_)) => {}

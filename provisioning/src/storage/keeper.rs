@@ -15,7 +15,10 @@ use super::record::{Generation, Record, RecordError, Store};
 use super::show::Target;
 use super::snapshots::{SnapshotError, Snapshots};
 use super::tgt::{LUN, Tgt, TgtError};
-use crate::rack::{Conflict, NotThere, SnapshotChange, SnapshotState, VolumeChange, VolumeState};
+use crate::rack::{
+    Conflict, NewVolume, NotThere, RestoreChange, RestoreState, SnapshotChange, SnapshotState, VolumeChange,
+    VolumeState,
+};
 use std::path::Path;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -47,6 +50,8 @@ pub enum KeeperError {
     Silent(#[source] TgtError),
     #[error("volume {volume}")]
     Tgt { volume: VolumeId, source: TgtError },
+    #[error("cannot list the volumes")]
+    Volumes(#[source] ConfigError),
     #[error("cannot save the desired state")]
     Record(#[source] RecordError),
     #[error("volume {volume}: cannot read the CHAP secret of its holder")]
@@ -115,7 +120,11 @@ impl Keeper {
     /// Makes tgt agree for every volume; what went wrong with each.
     pub async fn tend(&self) -> Vec<KeeperError> {
         let (mut errors, mut disks) = (vec![], Disks::default());
-        for volume in &self.config.volumes {
+        let volumes = self.config.all_volumes().unwrap_or_else(|error| {
+            errors.push(KeeperError::Volumes(error));
+            self.config.volumes.clone()
+        });
+        for volume in &volumes {
             // Locked for each anew: a member waits for one volume, not for all.
             let store = self.store.lock().await;
             match self.agree(&store, volume, &mut disks).await {
@@ -138,9 +147,88 @@ impl Keeper {
     /// # Errors
     /// [`ChangeError::NotThere`] if there is none, [`ChangeError::Unknown`] if tgt does not say or does not agree.
     pub async fn look(&self, name: &str) -> Result<VolumeState, ChangeError> {
-        let volume = self.volume(name)?;
+        let volume = &self.volume(name)?;
         let store = self.store.lock().await;
-        self.agree(&store, volume, &mut Disks::default()).await.map_err(ChangeError::Unknown)
+        let state = self.agree(&store, volume, &mut Disks::default()).await.map_err(ChangeError::Unknown)?;
+        let new = self.config.new_volumes.as_ref().filter(|_| self.config.new_volume(name).is_some());
+        let address = new.map(|new| format!("iscsi://{}/{}/{LUN}", new.portal, volume.target));
+        Ok(VolumeState { address, ..state })
+    }
+
+    /// Makes a volume unless it is there, and attaches it.
+    ///
+    /// # Errors
+    /// [`ChangeError`].
+    pub async fn create(
+        &self,
+        name: &str,
+        NewVolume { size, initiator, token }: NewVolume,
+    ) -> Result<(), ChangeError> {
+        let error = "this storage host makes no volumes: it has no [new_volumes]".to_owned();
+        let new = self.config.new_volumes.as_ref().ok_or(ChangeError::NotThere(NotThere { error }))?;
+        let bad = || ChangeError::BadWords(format!("{name} cannot be the name of a new volume"));
+        let (volume, attach) =
+            (self.config.new_volume(name).ok_or_else(bad)?, VolumeChange::Attach { initiator, token });
+        self.wish(Record::default(), &attach)?;
+        let alone = self.store.lock().await;
+        new.make(&volume, size).map_err(|error| {
+            ChangeError::BadWords(format!("cannot create {} with {size}: {error}", volume.backing.display()))
+        })?;
+        drop(alone);
+        self.change(name, &attach).await
+    }
+
+    /// What a volume can be put back to.
+    ///
+    /// # Errors
+    /// [`ChangeError::NotThere`] if nothing restores volumes here.
+    pub async fn restores(&self, name: &str) -> Result<RestoreState, ChangeError> {
+        let (volume, _) = (self.volume(name)?, self.restorer()?);
+        let snapshots = self.snapshots(name).await?.snapshots;
+        let record = self.store.lock().await.read(&volume.name);
+        let record = record.map_err(|error| ChangeError::Unknown(KeeperError::Record(error)))?;
+        Ok(RestoreState { snapshots, restored: record.restored })
+    }
+
+    /// Puts a volume that nobody has back to a snapshot.
+    ///
+    /// # Errors
+    /// [`ChangeError`].
+    pub async fn restore(&self, name: &str, change: &RestoreChange) -> Result<(), ChangeError> {
+        let (volume, snapshots) = (&self.volume(name)?, self.restorer()?);
+        let _turn = snapshots.turn(volume, change.name).await;
+        if self.mark_free(volume, change.token, |was| was.filter(|was| *was == change.name)).await?.is_none()
+        {
+            snapshots.restore(volume, change.name).await.map_err(ChangeError::NotMade)?;
+            self.mark_free(volume, change.token, |_| Some(change.name)).await?;
+            tracing::info!(volume = %volume.name, snapshot = %change.name, "volume restored");
+        }
+        Ok(())
+    }
+
+    /// Records the token, and what a volume that nobody has is restored to.
+    async fn mark_free(
+        &self,
+        volume: &VolumeConfig,
+        token: LogIndex,
+        restored: impl FnOnce(Option<SnapshotName>) -> Option<SnapshotName>,
+    ) -> Result<Option<SnapshotName>, ChangeError> {
+        let store = self.store.lock().await;
+        let unknown = |error| ChangeError::Unknown(KeeperError::Record(error));
+        let mut record = newer(store.read(&volume.name).map_err(unknown)?, token)?;
+        if let Some(holder) = record.holder {
+            return Err(ChangeError::Conflict(Conflict::HeldByOther { holder }));
+        }
+        record.restored = restored(record.restored);
+        store.keep(&volume.name, &record).map_err(unknown)?;
+        self.agree(&store, volume, &mut Disks::default()).await.map_err(ChangeError::Unknown)?;
+        Ok(record.restored)
+    }
+
+    fn restorer(&self) -> Result<&Snapshots, ChangeError> {
+        let error = "this storage host cannot restore volumes: `snapshot_restores` is not set".to_owned();
+        let program = self.snapshots.as_ref().filter(|_| self.config.snapshot_restores);
+        program.ok_or(ChangeError::NotThere(NotThere { error }))
     }
 
     /// Writes the wish down, then makes tgt agree with it.
@@ -148,7 +236,7 @@ impl Keeper {
     /// # Errors
     /// [`ChangeError`].
     pub async fn change(&self, name: &str, change: &VolumeChange) -> Result<(), ChangeError> {
-        let volume = self.volume(name)?;
+        let volume = &self.volume(name)?;
         let store = self.store.lock().await;
         let unknown = |error| ChangeError::Unknown(KeeperError::Record(error));
         let next = self.wish(store.read(&volume.name).map_err(unknown)?, change)?;
@@ -163,7 +251,7 @@ impl Keeper {
     /// [`ChangeError::NotThere`] if there is no such volume, or nothing makes snapshots here; [`ChangeError::Unknown`] if the
     /// program does not say.
     pub async fn snapshots(&self, name: &str) -> Result<SnapshotState, ChangeError> {
-        let (volume, snapshots) = (self.volume(name)?, self.program()?);
+        let (volume, snapshots) = (&self.volume(name)?, self.program()?);
         let unknown = |source| ChangeError::Unknown(KeeperError::snapshot(volume, source));
         let ours = snapshots.list(volume).await.map_err(unknown)?;
         let record = self.store.lock().await.read(&volume.name);
@@ -176,7 +264,7 @@ impl Keeper {
     /// # Errors
     /// [`ChangeError`].
     pub async fn snapshot(&self, name: &str, change: &SnapshotChange) -> Result<(), ChangeError> {
-        let (volume, snapshots) = (self.volume(name)?, self.program()?);
+        let (volume, snapshots) = (&self.volume(name)?, self.program()?);
         let unknown = |source| ChangeError::Unknown(KeeperError::snapshot(volume, source));
         let _turn = snapshots.turn(volume, change.name).await;
         self.may_keep(volume, change).await?;
@@ -257,7 +345,7 @@ impl Keeper {
         self.snapshots.as_ref().ok_or_else(|| ChangeError::NotThere(NotThere { error: error() }))
     }
 
-    fn volume(&self, name: &str) -> Result<&VolumeConfig, ChangeError> {
+    fn volume(&self, name: &str) -> Result<VolumeConfig, ChangeError> {
         let not_there = || ChangeError::NotThere(NotThere { error: format!("there is no volume {name}") });
         self.config.volume(name).ok_or_else(not_there)
     }
@@ -276,7 +364,9 @@ impl Keeper {
                     "{initiator} is not a configured [[initiator]]; add it to ha-storage's configuration"
                 )))
             }
-            (VolumeChange::Attach { .. }, _) => Ok(Record { holder: Some(initiator.clone()), ..record }),
+            (VolumeChange::Attach { .. }, _) => {
+                Ok(Record { holder: Some(initiator.clone()), restored: None, ..record })
+            }
             (VolumeChange::Revoke { .. }, _) if is_holder => {
                 Ok(Record { holder: None, target: Generation::Spent(record.target.last()), ..record })
             }
@@ -402,7 +492,7 @@ fn state(record: &Record, target: Option<&Target>, unprovable: Option<String>) -
         Some(target) => (target.rules.clone(), target.sessions.iter().map(|s| s.initiator.clone()).collect()),
         None => (vec![], vec![]),
     };
-    VolumeState { holders, sessions, newest: record.newest, unprovable }
+    VolumeState { holders, sessions, newest: record.newest, unprovable, address: None }
 }
 
 /// Compares every volume with all that tgt exports; for each of which a revoke could not be proven, why.

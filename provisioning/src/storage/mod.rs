@@ -8,6 +8,7 @@
 mod config;
 mod disk;
 mod keeper;
+mod made;
 mod record;
 mod serve;
 pub mod show;
@@ -16,6 +17,7 @@ mod tgt;
 
 pub use config::{Config, ConfigError, Initiator, VolumeConfig};
 pub use keeper::{ChangeError, Keeper, KeeperError, check_exports};
+pub use made::NewVolumes;
 pub use record::RecordError;
 pub use serve::{ServeError, check, serve};
 pub use snapshots::{SnapshotError, check_snapshots};

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
 use std::io::{Error, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
-use vocabulary::{LogIndex, VolumeId};
+use vocabulary::{LogIndex, SnapshotName, VolumeId};
 
 /// Longest record that is read, in bytes.
 const RECORD_MAX: u64 = 16 * 1024;
@@ -22,6 +22,9 @@ pub(super) struct Record {
     pub(super) newest: LogIndex,
     /// The target at tgt that may carry rights.
     pub(super) target: Generation,
+    /// The snapshot that it was put back to, if nobody has had it since.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) restored: Option<SnapshotName>,
 }
 
 /// Which of tgt's targets for a volume may carry rights. A target that somebody lost is given up whole, since a login that had
@@ -143,8 +146,12 @@ mod tests {
         let volume: VolumeId = "v1".parse().unwrap();
         let store = Store::open(directory.path()).unwrap();
         assert_eq!(store.read(&volume).unwrap(), Record::default());
-        let record =
-            Record { holder: Some("iqn.n1".to_owned()), newest: LogIndex(7), target: Generation::Current(3) };
+        let record = Record {
+            holder: Some("iqn.n1".to_owned()),
+            newest: LogIndex(7),
+            target: Generation::Current(3),
+            restored: None,
+        };
         assert_eq!(store.last().unwrap(), 0);
         store.keep(&volume, &record).unwrap();
         assert_eq!((store.read(&volume).unwrap(), store.last().unwrap()), (record, 3));

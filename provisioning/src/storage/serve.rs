@@ -11,7 +11,7 @@ use axum::extract::{DefaultBodyLimit, Path, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, put};
 use axum::{Json, Router};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
@@ -189,6 +189,8 @@ fn router(api: Api) -> Router {
     Router::new()
         .route("/v1/volumes/{name}", get(look).put(change))
         .route("/v1/snapshots/{name}", get(look_at_snapshots).put(make_snapshot))
+        .route("/v1/new-volumes/{name}", put(create))
+        .route("/v1/restores/{name}", get(look_at_restores).put(restore))
         .route("/v1/config/initiators", get(initiators))
         .layer(middleware::from_fn_with_state(api.clone(), admit))
         .layer(DefaultBodyLimit::max(BODY_MAX))
@@ -235,6 +237,18 @@ async fn make_snapshot(
     let change: SnapshotChange = read_body(&body)?;
     api.keeper.snapshot(&name, &change).await?;
     Ok(StatusCode::OK)
+}
+
+async fn create(State(api): State<Api>, Path(name): Path<String>, body: Bytes) -> Result<(), Refused> {
+    Ok(api.keeper.create(&name, read_body(&body)?).await?)
+}
+
+async fn look_at_restores(State(api): State<Api>, Path(name): Path<String>) -> Result<Response, Refused> {
+    Ok(Json(api.keeper.restores(&name).await?).into_response())
+}
+
+async fn restore(State(api): State<Api>, Path(name): Path<String>, body: Bytes) -> Result<(), Refused> {
+    Ok(api.keeper.restore(&name, &read_body(&body)?).await?)
 }
 
 fn read_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refused> {

@@ -1,6 +1,6 @@
 //! Snapshots of volumes, made by the site's own program.
 //!
-//! What this is: `snapshot_program` with its three verbs: `create`, `list`, `delete` (`docs/drivers/iscsi.md`).
+//! What this is: `snapshot_program` with its verbs: `create`, `list`, `delete`, `restore` (`docs/drivers/iscsi.md`).
 //! Why it exists: whether a backing is LVM, ZFS or a file only the storage host's administrator knows.
 //! What it never does: take another's snapshot for one of ours, or give the program a name that is not ours.
 
@@ -9,8 +9,9 @@ use crate::program::{Ended, Run};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::{Instant, timeout_at};
 use vocabulary::{SnapshotName, VolumeId};
 
@@ -23,14 +24,14 @@ const RUN_MAX: Duration = Duration::from_secs(20);
 pub(super) struct Snapshots {
     program: PathBuf,
     /// One at a time for each volume and kind; volumes do not wait for each other, and a failover does not for a backup.
-    turns: BTreeMap<VolumeId, Turns>,
+    turns: Mutex<BTreeMap<VolumeId, Turns>>,
 }
 
 /// Of one volume.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Turns {
-    failover: Mutex<()>,
-    backup: Mutex<()>,
+    failover: Arc<Mutex<()>>,
+    backup: Arc<Mutex<()>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -50,17 +51,16 @@ impl Snapshots {
     /// The program that the configuration names, if it names one.
     pub(super) fn new(config: &Config) -> Option<Snapshots> {
         let program = config.snapshot_program.clone()?;
-        let turns = config.volumes.iter().map(|volume| (volume.name.clone(), Turns::default()));
-        Some(Snapshots { program, turns: turns.collect() })
+        Some(Snapshots { program, turns: Mutex::default() })
     }
 
     /// Nobody else makes or deletes snapshots of this volume and of the kind of `name` meanwhile.
-    pub(super) async fn turn(&self, volume: &VolumeConfig, name: SnapshotName) -> Option<MutexGuard<'_, ()>> {
-        let turns = self.turns.get(&volume.name)?;
-        Some(match name {
-            SnapshotName::Failover(_) => turns.failover.lock().await,
-            SnapshotName::Backup(_) => turns.backup.lock().await,
-        })
+    pub(super) async fn turn(&self, volume: &VolumeConfig, name: SnapshotName) -> OwnedMutexGuard<()> {
+        let turns = self.turns.lock().await.entry(volume.name.clone()).or_default().clone();
+        match name {
+            SnapshotName::Failover(_) => turns.failover.lock_owned().await,
+            SnapshotName::Backup(_) => turns.backup.lock_owned().await,
+        }
     }
 
     /// Those of ours. A line that is not exactly a name of ours is another's.
@@ -91,6 +91,15 @@ impl Snapshots {
     ) -> Result<(), SnapshotError> {
         let doing = format!("delete snapshot {name} of {}", volume.name);
         self.run(&doing, "delete", volume, Some(name)).await.map(drop)
+    }
+
+    pub(super) async fn restore(
+        &self,
+        volume: &VolumeConfig,
+        name: SnapshotName,
+    ) -> Result<(), SnapshotError> {
+        let doing = format!("restore {} from {name}", volume.name);
+        self.run(&doing, "restore", volume, Some(name)).await.map(drop)
     }
 
     /// One run: what it prints.

@@ -382,6 +382,16 @@ impl Session {
                 let order = self.commit(&path, &Reason { reason }).await?;
                 self.wait_for_backup(wait.wait, order, &name).await
             }
+            InstanceVerb::Restore { name, backup, reason, yes, wait } => {
+                self.confirm_name(
+                    &name,
+                    yes,
+                    "Its node will be fenced, and all that was written after the backup is lost",
+                )?;
+                let path = format!("/v1/instances/{}/restore", segment(&name));
+                let order = self.commit(&path, &supervisor::api::Restoring { backup, reason }).await?;
+                self.wait_for_evacuation(wait.wait, order, &name).await
+            }
             InstanceVerb::Shutdown(order) => self.shut_down_instance(order).await,
             InstanceVerb::Start(PowerOn { name, reason, wait }) => {
                 self.power_instance(&name, "start", &reason, wait.wait).await

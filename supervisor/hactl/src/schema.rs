@@ -65,6 +65,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("instance list", Answer("get", "/v1/instances")),
     ("instance nmi", Answer("post", "/v1/instances/{name}/nmi")),
     ("instance reboot", Answer("post", "/v1/instances/{name}/start")),
+    ("instance restore", Answer("post", "/v1/instances/{name}/restore")),
     ("instance show", Answer("get", "/v1/instances/{name}")),
     ("instance shutdown", Answer("post", "/v1/instances/{name}/shutdown")),
     ("instance start", Answer("post", "/v1/instances/{name}/start")),

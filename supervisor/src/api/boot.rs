@@ -2,16 +2,21 @@
 //!
 //! Why it exists: a node asks what to run by the address of its network card, and is told what the committed state says
 //! of it now, by the leader with a quorum behind it; so a node that was replaced while it was off learns of it before it
-//! runs anything. What it never does: change anything, or tell a secret. Anybody in the nodes' network may ask.
+//! runs anything. What it never does: tell a secret. Anybody in the nodes' network may ask; only a disk's guard, with its node's key,
+//! can change anything.
 
 use super::problem::{Code, Problem};
 use super::{ApiState, count, limit_time};
-use axum::extract::{Path, Query, Request, State};
+use crate::seal::Secret;
+use axum::body::Bytes;
+use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
+use ha_agent::disk::talk::{self, Question};
+use ha_agent::key::Key;
 use policies::{BootRole, Epoch, Mac, NodeId, ProviderId};
 use provisioning::ipxe;
 use raft_store::BarrierError;
@@ -31,6 +36,7 @@ pub fn boot_router(state: ApiState) -> Router {
         .route("/boot/mac/{mac}", get(role_of_mac))
         .route("/boot/mac/{mac}/ipxe", get(script))
         .route_layer(by_leader)
+        .route("/boot/disk/{node}", post(guard).layer(DefaultBodyLimit::max(talk::BYTES_MAX)))
         .route("/boot/start/{provider}", get(start))
         .layer(middleware::from_fn_with_state(state.clone(), limit_time))
         .layer(middleware::from_fn_with_state(state.clone(), count))
@@ -146,6 +152,29 @@ fn role(state: &ApiState, mac: Mac, runs: Option<Epoch>) -> BootRole {
         Some(node) => state.boot_role(node, runs),
         None => BootRole::Waits { why: format!("no node has {mac} among its boot_macs") },
     })
+}
+
+/// Answers the guard of a local disk.
+async fn guard(
+    State(state): State<ApiState>,
+    Path(node): Path<NodeId>,
+    body: Bytes,
+) -> Result<Vec<u8>, Problem> {
+    let sealed = state.store.read(|it| it.nodes.get(&node)?.node.agent_key.clone());
+    let text = sealed.and_then(|sealed| state.seal.open(Secret::AgentKey(&node), &sealed).ok());
+    let key = text.and_then(|text| std::str::from_utf8(&text).ok()?.parse::<Key>().ok());
+    let Some((Question { nonce, report }, key)) =
+        key.and_then(|key| Some((Question::read(&body, &key)?, key)))
+    else {
+        let error = format!("the request is not signed with the agent key of {node}");
+        return Err(Problem::bad_request(
+            error,
+            format!("give it a new key with `hactl node join-code {node}`"),
+        ));
+    };
+    let answer = crate::disks::answer(&state.store, &node, report).await;
+    let answer = answer.map_err(|why| Problem::new(Code::NotYet, why, "try another member"))?;
+    talk::write_answer(&nonce, &answer, &key).map_err(|error| Problem::broken(error.to_string()))
 }
 
 /// The first script, from any member.

@@ -41,7 +41,8 @@ pub fn compare(state: &ClusterState, documents: &mut policies::Documents) -> Vec
 /// `node` says only where an instance was when it was first described; after a failover the document still says so,
 /// and applying it again changes nothing.
 fn same_instance(old: &InstanceRecord, new: &Instance) -> bool {
-    Instance { node: old.instance.node.clone(), ..new.clone() } == *old.instance
+    Instance { node: old.instance.node.clone(), disk: old.instance.disk.clone(), ..new.clone() }
+        == *old.instance
 }
 
 /// A node that is described twice in one document would silently take the last description.

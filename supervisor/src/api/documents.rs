@@ -256,7 +256,9 @@ fn current(state: &ClusterState, only: &BTreeSet<String>) -> Documents {
     Documents {
         providers: providers.cloned().collect(),
         nodes: nodes.map(|it| (*it.node).clone()).collect(),
-        instances: instances.map(|it| Instance { node: it.node.clone(), ..(*it.instance).clone() }).collect(),
+        instances: instances
+            .map(|it| Instance { node: it.node.clone(), disk: None, ..(*it.instance).clone() })
+            .collect(),
         policies: policies
             .map(|(name, it)| PolicyDocument { name: name.clone(), policy: it.policy.clone() })
             .collect(),

@@ -263,6 +263,7 @@ fn decided(plan: &Plan) -> Vec<Line> {
         runners_up,
         shutdown,
         start,
+        rollback: _,
     } = &plan.decision;
     let what = match (instance, spare) {
         (Some(instance), Some(spare)) => format!("{}: move {instance} from {from} to {spare}", plan.id),

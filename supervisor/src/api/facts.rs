@@ -150,7 +150,7 @@ impl Facts<'_> {
             checks: self.checked(|check| match check {
                 Check::Port(_) | Check::Free(_) => false,
                 Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
-                    record.instance.volumes.contains(volume)
+                    record.instance.all_volumes().any(|it| it == volume)
                 }
                 Check::Boot(boot) => record.instance.boot.as_ref() == Some(boot),
             }),

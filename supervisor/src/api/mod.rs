@@ -41,6 +41,7 @@ pub mod progress;
 mod proof;
 mod providers;
 mod read;
+mod restore;
 mod serve;
 mod spares;
 mod tenant;
@@ -70,6 +71,7 @@ pub use policy::{Became, Deleting, EffectivePolicy, OtherPolicy, Policing, Polic
 pub use power::Powering;
 pub use problem::{Code, Problem};
 pub use providers::ProviderLine;
+pub use restore::Restoring;
 pub use serve::{Peer, serve};
 pub use spares::SpareLine;
 pub(crate) use users::expiring as expiring_users;
@@ -187,6 +189,7 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/instances/{name}", get(read::instance).delete(change::delete_instance))
         .route("/v1/instances/{name}/evacuate", post(change::evacuate))
         .route("/v1/instances/{name}/backup", post(change::backup))
+        .route("/v1/instances/{name}/restore", post(restore::restore))
         .route("/v1/instances/{name}/approve", post(change::approve))
         .route("/v1/instances/{name}/power", get(instance_power::power_orders))
         .route("/v1/instances/{name}/shutdown", post(instance_power::shut_down_instance))

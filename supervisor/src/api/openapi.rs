@@ -74,6 +74,7 @@ use utoipa::OpenApi;
         power::drill,
         change::evacuate,
         change::backup,
+        super::restore::restore,
         change::delete_node,
         change::delete_instance,
         change::delete_provider,

@@ -52,7 +52,7 @@ impl Facts<'_> {
         }
         for record in self.state.instances.values() {
             let instance = &record.instance;
-            let volumes = instance.volumes.iter().map(|volume| &volume.provider);
+            let volumes = instance.all_volumes().map(|volume| &volume.provider);
             let used: BTreeSet<_> = volumes.chain(instance.boot.iter().map(|boot| &boot.provider)).collect();
             used.into_iter().for_each(|name| *instances.entry(name).or_insert(0u64) += 1);
         }

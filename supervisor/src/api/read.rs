@@ -130,6 +130,7 @@ pub(super) async fn status(
             .chain(coverage.iter().flat_map(super::overview::last_resorts))
             .chain(super::verify::attention(facts))
             .chain(crate::instance_backups::attention(facts.state))
+            .chain(crate::disks::attention(facts.state))
             .chain(super::users::expiring(facts.state, facts.now))
             .chain(members::attention(&state, facts))
             .collect(),

@@ -74,6 +74,7 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("POST", "/v1/instances/{name}/evacuate", Own),
     ("POST", "/v1/instances/{name}/approve", Own),
     ("POST", "/v1/instances/{name}/backup", Own),
+    ("POST", "/v1/instances/{name}/restore", Own),
     ("GET", "/v1/instances/{name}/power", Own),
     ("POST", "/v1/instances/{name}/shutdown", Own),
     ("POST", "/v1/instances/{name}/start", Own),
@@ -142,7 +143,7 @@ pub(super) fn may_use(caller: &Caller, method: &Method, route: Option<&str>) -> 
 fn not_for_tenants(caller: &Caller) -> Problem {
     let error = format!("{} may not do this: only cluster operators can", caller.name);
     let hint = "tenants can use these commands on their own instances and failovers: `instance list` and `show`, \
-                `instance evacuate`, `backup`, `shutdown`, `start`, `reboot`, `nmi` and `console`, \
+                `instance evacuate`, `backup`, `restore`, `shutdown`, `start`, `reboot`, `nmi` and `console`, \
                 `failover list`, `show`, `approve` and `cancel`, `explain`, \
                 `events` and `policy effective`";
     Problem::new(Code::NotAllowed, error, hint)
@@ -153,7 +154,7 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
     let Reach::Tenant { tenant, .. } = &caller.reach else { return Ok(()) };
     match order {
         // The old node would stay in maintenance, where nothing powers it off again (R3).
-        Command::Evacuate { instance: name, .. } => {
+        Command::Evacuate { instance: name, .. } | Command::Restore { instance: name, .. } => {
             let is_paused =
                 state.nodes.get(&instance(state, caller, name)?.node).and_then(NodeRecord::pause).is_some();
             let error = format!("{name} is shut down or starting; nothing was changed");
@@ -191,6 +192,7 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Distrust { .. }
         | Command::Adopt { .. }
         | Command::Access(_)
+        | Command::Disk { .. }
         | Command::Retire { .. }
         | Command::TookOver { .. }
         | Command::Lead { .. } => Err(not_for_tenants(caller)),
@@ -261,7 +263,7 @@ fn part_of_view(view: &View, own: &ClusterState) -> View {
         own.instances.values().any(|record| match check {
             Check::Port(_) | Check::Free(_) => false,
             Check::Volume(volume) | Check::Snapshot(volume) | Check::Backup(volume) => {
-                record.instance.volumes.contains(volume)
+                record.instance.all_volumes().any(|it| it == volume)
             }
             Check::Boot(boot) => record.instance.boot.as_ref() == Some(boot),
         })
@@ -331,6 +333,8 @@ pub(super) fn without_others(reason: Waiting) -> Waiting {
         | Waiting::HandsOver { .. }
         | Waiting::Shadow { .. }
         | Waiting::Approval { .. }
+        | Waiting::NoDiskCopy { .. }
+        | Waiting::DiskBehind { .. }
         | Waiting::NotReady { .. }
         | Waiting::IsolationMissing { .. }
         | Waiting::IsolationUnproven { .. }
@@ -452,6 +456,7 @@ mod tests {
             "instances/{name}/evacuate",
             "instances/{name}/approve",
             "instances/{name}/backup",
+            "instances/{name}/restore",
             "instances/{name}/shutdown",
             "instances/{name}/start",
             "instances/{name}/nmi",

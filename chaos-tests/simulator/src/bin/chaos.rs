@@ -273,6 +273,7 @@ fn summary(tally: &Tally, mode: Mode, began: Instant) -> Result<ExitCode> {
         Mode::Liveness => &[],
         Mode::Copies => &INTERESTING_WITH_COPIES,
         Mode::Inside => &INTERESTING_INSIDE,
+        Mode::Disks => &checkers::INTERESTING_WITH_DISKS,
     };
     let mut missed = wanted.iter().filter(|what| !tally.sometimes.contains_key(**what)).peekable();
     if usize::try_from(tally.played)? >= ENOUGH && missed.peek().is_some() {

@@ -33,6 +33,8 @@ pub struct Array {
     /// Who is connected to each volume. A session outlives the right to it until it is dropped.
     sessions: BTreeMap<VolumeId, BTreeSet<NodeId>>,
     snapshots: BTreeSet<(VolumeId, SnapshotName)>,
+    /// What each volume was put back to, if nobody has had it since.
+    restored: BTreeMap<VolumeId, SnapshotName>,
     /// The VLAN of each node's port.
     ports: BTreeMap<NodeId, Option<u16>>,
     /// Whom each instance boots on.
@@ -78,6 +80,10 @@ impl Array {
         self.sessions.values().any(|nodes| nodes.contains(node))
     }
 
+    pub fn has_session(&self, volume: &VolumeId, node: &NodeId) -> bool {
+        self.sessions.get(volume).is_some_and(|nodes| nodes.contains(node))
+    }
+
     /// Whether the deed's wish holds.
     pub fn holds(&self, deed: &Deed) -> bool {
         let has = |of: &BTreeMap<VolumeId, BTreeSet<NodeId>>, volume, node| {
@@ -88,7 +94,8 @@ impl Array {
                 !has(&self.rights, volume, node) && !has(&self.sessions, volume, node)
             }
             Deed::Snapshot { volume, name } => self.snapshots.contains(&(volume.clone(), *name)),
-            Deed::Attach { node, volume } => {
+            Deed::Restore { volume, name } => self.restored.get(volume) == Some(name),
+            Deed::Attach { node, volume } | Deed::Make { volume, holder: node } => {
                 self.rights.get(volume).is_some_and(|nodes| nodes.len() == 1 && nodes.contains(node))
             }
             Deed::Close { node } => self.ports.get(node).is_none_or(Option::is_none),
@@ -112,11 +119,11 @@ impl Array {
     /// kept.
     pub fn holder(&self, deed: &Deed) -> Option<NodeId> {
         match deed {
-            Deed::Attach { node, volume } => {
+            Deed::Attach { node, volume } | Deed::Make { volume, holder: node } => {
                 let other = |nodes: &BTreeSet<NodeId>| nodes.iter().find(|other| *other != node).cloned();
                 self.rights.get(volume).and_then(other).filter(|_| self.is_exclusive)
             }
-            Deed::Snapshot { volume, name: SnapshotName::Failover(_) } => {
+            Deed::Snapshot { volume, name: SnapshotName::Failover(_) } | Deed::Restore { volume, .. } => {
                 self.rights.get(volume)?.first().cloned()
             }
             Deed::Snapshot { name: SnapshotName::Backup(_), .. } => None,
@@ -163,8 +170,16 @@ impl Inner {
                     }
                 });
             }
-            Deed::Snapshot { volume, name } => drop(self.array.snapshots.insert((volume.clone(), *name))),
-            Deed::Attach { node, volume } => {
+            Deed::Snapshot { volume, name } => {
+                self.array.snapshots.insert((volume.clone(), *name));
+                self.disks.keep(volume, *name);
+            }
+            Deed::Restore { volume, name } => {
+                self.array.restored.insert(volume.clone(), *name);
+                self.disks.restore(volume, *name);
+            }
+            Deed::Attach { node, volume } | Deed::Make { volume, holder: node } => {
+                self.array.restored.remove(volume);
                 self.array.rights.entry(volume.clone()).or_default().insert(node.clone());
                 self.use_what_it_may(node);
             }

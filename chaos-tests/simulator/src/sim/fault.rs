@@ -75,6 +75,8 @@ pub enum Fault {
     WontBoot { node: NodeId, length: u64 },
     /// Storage (0), switch (1) or boot service (2) behaves so.
     Provider { device: usize, manner: Manner, length: u64 },
+    /// The copy of a node's disk does not answer it.
+    Stall { node: NodeId, length: u64 },
     /// An operator does something.
     Order(Order),
 }
@@ -112,6 +114,10 @@ pub enum Order {
     },
     /// Keep what is on an instance's volumes, by its number.
     Backup(u64),
+    /// Put an instance back to its newest backup, by its number.
+    Restore(u64),
+    /// Accept every loss that a failover waits with.
+    ApproveAll,
     /// Fence a node.
     Fence(NodeId),
     /// Call off whatever failover runs.

@@ -12,7 +12,7 @@ use super::outside::SimOutside;
 use super::scene::Setup;
 use super::world::{Death, World};
 use checkers::{Answer, Fact};
-use policies::{Level, MemberId, Proposal, View};
+use policies::{DiskAnswer, DiskReport, Level, MemberId, NodeId, Proposal, View};
 use raft_store::ground::Ground;
 use raft_store::{Member, ProposeError, Settings, Store, StoreEvent, Tape};
 use std::sync::Arc;
@@ -39,6 +39,8 @@ pub enum Call {
     Propose { request: u64, proposal: Arc<Proposal> },
     /// Read the newest state.
     Read { request: u64 },
+    /// A question of a disk's guard, which left it at `asked`.
+    Disk { node: NodeId, asked: u64, report: Option<DiskReport> },
     /// Let this member learn, then vote.
     Admit(MemberId),
     /// Remove a member, once its successor votes.
@@ -264,6 +266,9 @@ impl Body {
                             inner.fact(Fact::Answered { request, answer });
                         }
                         Some(Served::Removed(old)) if inner.process(member).is(life) => inner.retire(old),
+                        Some(Served::Disk { node, asked, answer }) if inner.process(member).is(life) => {
+                            inner.tell_guard(node, asked, answer);
+                        }
                         Some(_) | None => {}
                     });
                 });
@@ -292,6 +297,7 @@ async fn show(world: World, mut viewed: watch::Receiver<Arc<View>>) {
 enum Served {
     Answer { request: u64, answer: Answer },
     Removed(MemberId),
+    Disk { node: NodeId, asked: u64, answer: Option<DiskAnswer> },
 }
 
 async fn serve(store: &Store, call: Call) -> Option<Served> {
@@ -315,6 +321,10 @@ async fn serve(store: &Store, call: Call) -> Option<Served> {
                 Err(_) => Answer::Failed,
             };
             Some(Served::Answer { request, answer })
+        }
+        Call::Disk { node, asked, report } => {
+            let answer = supervisor::disks::answer(store, &node, report).await.ok();
+            Some(Served::Disk { node, asked, answer })
         }
         Call::Admit(member) => {
             drop(store.add_learner(address(member)).await);

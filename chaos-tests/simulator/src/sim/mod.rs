@@ -28,6 +28,7 @@ mod copies;
 pub mod dice;
 pub mod disk;
 pub mod fault;
+mod guard;
 mod inside;
 pub mod libc;
 pub mod machine;

@@ -301,6 +301,8 @@ fn device(deed: &Deed) -> usize {
     match deed {
         Deed::Revoke { .. }
         | Deed::Snapshot { .. }
+        | Deed::Make { .. }
+        | Deed::Restore { .. }
         | Deed::Attach { .. }
         | Deed::PowerOff { .. }
         | Deed::ShutDown { .. }
@@ -334,7 +336,12 @@ impl provisioning::Provider for SimOutside {
             }
             inner.after(delay, move |inner| {
                 let holds = inner.array.holds(&deed);
-                drop(answer.send(State::new(holds, if holds { "as wished" } else { "not yet" }.into())));
+                let reading = if let Deed::Make { volume, .. } = deed {
+                    volume.to_string()
+                } else {
+                    if holds { "as wished" } else { "not yet" }.to_owned()
+                };
+                drop(answer.send(State::new(holds, reading)));
             });
         });
         match timeout_at(deadline, answered).await {

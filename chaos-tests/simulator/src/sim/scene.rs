@@ -49,14 +49,18 @@ where
 pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> Inventory {
     let (instances, spares) = (script.instances, script.spares);
     let mut documents = Documents::default();
-    let mut keys = BTreeMap::new();
+    let (mut keys, has_disks) = (BTreeMap::new(), script.mode == Mode::Disks);
     let linux = Image::Linux { kernel: "http://sim".to_owned(), initrd: vec![], args: String::new() };
     let (urls, images) = (vec![name("http://sim")], BTreeMap::from([(IMAGE.to_owned(), linux)]));
     documents.providers.push(Provider { name: name("boot"), kind: ProviderKind::Boot { urls, images } });
     for kind in ["array", "switch"] {
         let provider: ProviderId = name(kind);
         let token = sealed(seal, Secret::ProviderToken(&provider), b"token");
-        let kind = ProviderKind::Rack { url: "http://sim".to_owned(), token };
+        let url = "http://sim".to_owned();
+        let kind = match has_disks && kind == "array" {
+            true => ProviderKind::Iscsi { url, ca: None, token },
+            false => ProviderKind::Rack { url, token },
+        };
         documents.providers.push(Provider { name: provider, kind });
     }
     for number in 0..instances + spares {
@@ -80,13 +84,14 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> Inventory {
                 tagged: std::collections::BTreeSet::new(),
                 mac: None,
             })],
-            boot: Some(Boot {
+            boot: (!has_disks).then(|| Boot {
                 provider: name(if is_inside { "array" } else { "boot" }),
                 image: IMAGE.to_owned(),
             }),
             needs: BTreeMap::new(),
             requires: Default::default(),
             member: is_inside.then_some(MemberId(number + 1)),
+            disk: None,
         });
     }
     documents.policies.push(PolicyDocument { name: name("sim"), policy: script.policy.clone() });

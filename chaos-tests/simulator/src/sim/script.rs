@@ -24,12 +24,14 @@ pub enum Mode {
     Copies,
     /// Members run inside the instances that they protect, and everything must come back.
     Inside,
+    /// Instances run from local disks that are mirrored; nothing may be lost without leave.
+    Disks,
 }
 
 impl Mode {
     /// A small rack for a short time, which counts from the moment at which the cluster is formed.
     pub fn is_small(self) -> bool {
-        matches!(self, Mode::Copies | Mode::Inside)
+        matches!(self, Mode::Copies | Mode::Inside | Mode::Disks)
     }
 }
 
@@ -40,6 +42,7 @@ impl std::fmt::Display for Mode {
             Mode::Liveness => "liveness",
             Mode::Copies => "copies",
             Mode::Inside => "inside",
+            Mode::Disks => "disks",
         })
     }
 }
@@ -253,6 +256,7 @@ impl Script {
             Mode::Liveness => (6, 6),
             Mode::Copies => return small::with_copies(seed),
             Mode::Inside => return small::inside(seed),
+            Mode::Disks => return small::with_disks(seed),
         };
         let mut script = Script {
             seed,

@@ -78,7 +78,7 @@ pub fn play(script: Script, only: Option<&[usize]>, until: Option<u64>, lines: b
         simulation.run_until(until.map_or(end, |until| end.min(until * 1000)));
         match mode {
             _ if until.is_some() => {}
-            Mode::Safety => {}
+            Mode::Safety | Mode::Disks => {}
             Mode::Liveness | Mode::Inside => simulation.recover(),
             Mode::Copies => simulation.settle(),
         }
@@ -106,6 +106,9 @@ impl Simulation {
         let mut checkers = all();
         if script.mode == Mode::Inside {
             checkers.push(Box::<Quorum>::default());
+        }
+        if script.mode == Mode::Disks {
+            checkers.push(Box::<checkers::Mirror>::default());
         }
         let mut court = Court::new(checkers);
         court.forgotten = script.mode.is_small().then(Forgotten::default);
@@ -154,6 +157,10 @@ impl Simulation {
         for name in names {
             inner.announce(&name);
             inner.beat_for_ever(name.clone());
+            if script.mode == Mode::Disks {
+                let is_enabled = inner.machine(&name).epoch == Epoch(1);
+                inner.guard_for_ever(name.clone(), is_enabled);
+            }
             if script.hot > 0 {
                 inner.wait_for_ever(name, Dice::new(hot.draw()));
             }

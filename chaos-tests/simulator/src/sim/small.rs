@@ -1,9 +1,10 @@
-//! What a seed decides in the modes `copies` and `inside`. Times count from the moment at which the cluster is formed.
+//! What a seed decides in the modes `copies`, `inside` and `disks`. Times count from the moment at which the cluster is formed.
 //!
 //! Why it exists: these faults need tens of thousands of seeds, so a seed has few nodes, few seconds, and only troubles that meet.
 
 use super::dice::Dice;
 use super::fault::{Fault, Order};
+use super::machine::Mood;
 use super::script::{Mode, Script, death, manner, member, mood, node, node_names, policy};
 use policies::{MemberId, Millis, NodeId};
 
@@ -124,4 +125,53 @@ fn trouble_inside(dice: &mut Dice, script: &Script) -> Fault {
         10 => Fault::Order(Order::Drain { node: carrier, shutdown: Millis(dice.between(1_000, 4_000)) }),
         _ => Fault::Order(Order::Evacuate(dice.between(0, script.instances - 1))),
     }
+}
+
+/// Two instances on local disks, in a third of all seeds with rounds. Storage stalls, nodes fail and restart, operators move,
+/// back up and restore.
+pub(super) fn with_disks(seed: u64) -> Script {
+    let dice = &mut Dice::of(seed, "disks");
+    let mut script = rack(dice, seed, Mode::Disks, 3, 2);
+    // Only `ha-storage` makes volumes, and it does both.
+    (script.hot, script.exclusive, script.tokens, script.end) = (1, true, true, 22_000);
+    script.policy.disks.loss_max = Some(Millis(if dice.chance(330) { 10_000 } else { 0 }));
+    (script.policy.takeover.kexec_max, script.policy.backups.kept) = (Millis(3_000), 5);
+    let mut faults = Vec::from_iter((1..8).map(|round| (round * 2_500, Fault::Order(Order::ApproveAll))));
+    for _ in 0..dice.between(2, 7) {
+        let (at, node) = (dice.between(2_000, script.end - 6_000), serving(dice, &script));
+        let (soon, length) = (at + dice.between(0, 2_500), dice.between(200, 4_000));
+        let instance = dice.between(0, script.instances - 1);
+        let stall = (at, Fault::Stall { node: self::node(dice, &script), length });
+        faults.extend(match dice.between(0, 10) {
+            0 => vec![stall],
+            1 => vec![
+                (at, Fault::Stall { node: node.clone(), length }),
+                (soon, Fault::Hang { node, length: FOR_EVER }),
+            ],
+            2 => vec![(at, Fault::Hang { node, length })],
+            3 => vec![
+                (at, Fault::PowerLoss { node: node.clone(), with_bmc: false }),
+                (soon, Fault::SelfBoot { node }),
+            ],
+            4 => vec![(at, Fault::Nic { node, length })],
+            5 => vec![(at, Fault::AgentDies { node, length })],
+            6 => vec![
+                (at, Fault::Bmc { node, mood: Mood::Dead, length: 8_000 }),
+                (soon, Fault::Order(Order::Evacuate(instance))),
+            ],
+            7 => vec![
+                (at, Fault::Order(Order::Backup(instance))),
+                (soon, Fault::Order(Order::Restore(instance))),
+            ],
+            8 => vec![stall, (at, Fault::Isolate { member: member(dice, &script), length })],
+            9 => vec![
+                stall,
+                (soon, Fault::Die { member: member(dice, &script), death: death(dice), down: length }),
+            ],
+            _ => vec![(at, Fault::Provider { device: 0, manner: manner(dice), length })],
+        });
+    }
+    faults.sort_by_key(|(at, _)| *at);
+    script.faults = faults;
+    script
 }

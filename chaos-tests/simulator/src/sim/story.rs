@@ -126,6 +126,7 @@ fn phrases(fault: &Fault) -> Vec<(u64, String)> {
         | Fault::SlowDisk { .. }
         | Fault::Bmc { .. }
         | Fault::SelfBoot { .. }
+        | Fault::Stall { .. }
         | Fault::Provider { .. } => vec![],
     }
 }
@@ -152,6 +153,8 @@ fn said(order: &Order) -> Vec<(u64, String)> {
         | Order::Chase { .. }
         | Order::Hurry { .. }
         | Order::ConfirmOff
+        | Order::Restore(_)
+        | Order::ApproveAll
         | Order::Policy { .. }
         | Order::Replace { .. } => vec![],
     }

@@ -93,6 +93,7 @@ impl Inner {
                 self.start_clone(member, as_file, takes_address);
             }
             Fault::Blackout { length, starts_all } => self.black_out(length * MS, starts_all),
+            Fault::Stall { node, length } => drop(self.disks.stalled.insert(node, self.now + length * MS)),
             other @ (Fault::Hang { .. }
             | Fault::AgentDies { .. }
             | Fault::Panic { .. }
@@ -163,6 +164,7 @@ impl Inner {
             | Fault::Isolate { .. }
             | Fault::Lossy { .. }
             | Fault::SlowDisk { .. }
+            | Fault::Stall { .. }
             | Fault::FailingDisk { .. } => {}
         }
     }
@@ -237,6 +239,24 @@ impl Inner {
             Order::Backup(number) => {
                 let Ok(instance) = format!("i{number:02}").parse() else { return };
                 self.propose("operator", Command::Backup { instance, reason: reason() });
+            }
+            Order::Restore(number) => {
+                let Ok(instance) = format!("i{number:02}").parse() else { return };
+                let last = self.court.scene.state.instances.get(&instance).and_then(|it| it.backups.last());
+                if let Some(backup) = last.map(|it| it.id) {
+                    self.propose("operator", Command::Restore { instance, backup, reason: reason() });
+                }
+            }
+            Order::ApproveAll => {
+                let state = self.court.scene.state.clone();
+                for (name, record) in &state.instances {
+                    if state.nodes.get(&record.node).is_some_and(|node| node.withheld.is_some()) {
+                        self.propose(
+                            "operator",
+                            Command::Approve { instance: name.clone(), reason: reason() },
+                        );
+                    }
+                }
             }
             Order::Drain { node, shutdown } => {
                 self.propose("operator", Command::Drain { node, reason: reason(), shutdown });
@@ -354,7 +374,7 @@ impl Inner {
         self.call(member, call);
     }
 
-    fn call(&mut self, member: MemberId, call: Call) {
+    pub(super) fn call(&mut self, member: MemberId, call: Call) {
         if let Some(calls) = &self.process(member).calls {
             // A member that has just died answers nobody.
             drop(calls.send(call));

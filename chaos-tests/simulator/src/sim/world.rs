@@ -36,6 +36,7 @@ impl World {
             processes: BTreeMap::new(),
             machines: BTreeMap::new(),
             array: Array::default(),
+            disks: Default::default(),
             cut_nodes: BTreeMap::new(),
             requests: 0,
             trap: None,
@@ -161,6 +162,7 @@ pub struct Inner {
     pub machines: BTreeMap<NodeId, Machine>,
     /// Storage, switch and boot service.
     pub array: Array,
+    pub disks: super::guard::Disks,
     /// Ways between a node and a member that are cut, until this time: heartbeats, and questions to the kernel.
     pub cut_nodes: BTreeMap<(NodeId, MemberId), u64>,
     /// Requests of clients so far.
@@ -232,7 +234,7 @@ impl Inner {
             Fact::Died { member, how } => self.trace.tell(now, || format!(">    {member} dies ({how})")),
             Fact::Warned { .. } => self.trace.tell(now, || format!("is   {fact}")),
             Fact::Sent { member, deed, .. } => self.trace.tell(now, || format!("do   {deed} ({member})")),
-            Fact::Power { .. } | Fact::Session { .. } | Fact::Port { .. } => {
+            Fact::Power { .. } | Fact::Session { .. } | Fact::Port { .. } | Fact::Mounted { .. } => {
                 self.trace.tell(now, || fact.to_string().replacen("world  ", "is   ", 1));
             }
             Fact::Applied { index, proposal, .. } => {
@@ -244,6 +246,7 @@ impl Inner {
                 }
             }
             Fact::Struck { .. }
+            | Fact::Wrote { .. }
             | Fact::Looked { .. }
             | Fact::Installed { .. }
             | Fact::Viewed { .. }

@@ -241,6 +241,7 @@ fn instance(name_: &str, node: &str) -> Instance {
         needs: Default::default(),
         requires: Default::default(),
         member: None,
+        disk: None,
     }
 }
 
@@ -322,6 +323,7 @@ pub fn command(state: &ClusterState, want: &Want) -> Command {
             policy: (name("quick"), LogIndex(0)),
             gates: vec![],
             runners_up: vec![],
+            rollback: None,
         })
     };
     match want {
@@ -569,8 +571,10 @@ fn proof_comes_first(state: &ClusterState) -> Result<(), String> {
             | Action::ClosePort { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::MakeVolume { .. }
             | Action::Interrupt { .. } => false,
-            Action::Snapshot { .. }
+            Action::Restore { .. }
+            | Action::Snapshot { .. }
             | Action::Attach { .. }
             | Action::OpenPort { .. }
             | Action::AttachVif { .. }

@@ -141,6 +141,8 @@ impl Machine {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::MakeVolume { .. }
+            | Action::Restore { .. }
             | Action::SetBoot { .. } => false,
         };
         match (by_power, self.bmc) {
@@ -183,6 +185,8 @@ impl Machine {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::MakeVolume { .. }
+            | Action::Restore { .. }
             | Action::SetBoot { .. } => {}
         }
         None
@@ -222,7 +226,9 @@ impl Ending {
             Action::PowerOn { .. } | Action::Interrupt { .. } => 100,
             Action::Claim { .. } => 500,
             Action::Clean { .. } => 20_000,
-            Action::Revoke { .. }
+            Action::MakeVolume { .. }
+            | Action::Restore { .. }
+            | Action::Revoke { .. }
             | Action::ClosePort { .. }
             | Action::Snapshot { .. }
             | Action::Attach { .. }
@@ -251,6 +257,8 @@ impl Ending {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::MakeVolume { .. }
+            | Action::Restore { .. }
             | Action::SetBoot { .. } => Seen::ReadBack("as wished".to_owned()),
         };
         match self.after.filter(|after| *after <= limit.0) {

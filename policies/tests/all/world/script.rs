@@ -146,6 +146,12 @@ fn describe(world: &mut World, documents: &mut Documents, words: &[&str]) -> Res
             }
             documents.instances.push(instance);
         }
+        ["storage", name] => {
+            let (url, token) = ("http://127.0.0.1:1".to_owned(), Sealed("sealed".to_owned()));
+            documents
+                .providers
+                .push(Provider { name: parse(name)?, kind: ProviderKind::Iscsi { url, ca: None, token } });
+        }
         ["has", name, table @ ..] => {
             let name: NodeId = parse(name)?;
             let described = documents.nodes.extract_if(.., |node| node.name == name).last();
@@ -302,7 +308,20 @@ fn instance(name: InstanceId, node: NodeId, options: &mut BTreeMap<&str, &str>) 
     let needs = needs.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     let requires = Requirements::default();
     let boot = boot.transpose()?;
-    Ok(Instance { name, node, policy, tenant, labels, volumes, networks, boot, needs, requires, member })
+    Ok(Instance {
+        name,
+        node,
+        policy,
+        tenant,
+        labels,
+        volumes,
+        networks,
+        boot,
+        needs,
+        requires,
+        member,
+        disk: None,
+    })
 }
 
 /// The named policy, or a copy of `quick` under a new name, with `key=value` changes. Contradictions are left in it
@@ -516,6 +535,18 @@ fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Command, Stri
         "shut-down" => Command::Pause { node: node()?, pause: Pause::ShutDown, reason, until },
         "starting" => Command::Pause { node: node()?, pause: Pause::Starting, reason, until },
         "backup" => Command::Backup { instance: parse(first)?, reason },
+        "restore" => Command::Restore { instance: parse(first)?, backup: parse(&reason)?, reason },
+        // In the name of the node's guard, which has obeyed the newest orders.
+        "guard" => {
+            let DiskAnswer::Runs(DiskOrders { epoch, version, .. }) = world.truth.disk_answer(&node()?)
+            else {
+                return Err(format!("{first} has no instance"));
+            };
+            let mirror = serde_json::from_str(&reason).or_else(|_| serde_json::from_value(reason.into()));
+            let mirror = mirror.map_err(|error| error.to_string())?;
+            let report = DiskReport { epoch, version, size: Bytes(1 << 30), mirror, trouble: None };
+            Command::Disk { node: node()?, report }
+        }
         "evacuate" => Command::Evacuate { instance: parse(first)?, reason },
         "drain" => {
             let shutdown = Millis::secs(30);

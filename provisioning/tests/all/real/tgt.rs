@@ -1,6 +1,7 @@
 //! The `iscsi` provider against the real tgt: `tgtd`, the real `ha-storage` over HTTPS, and initiators that log in and write.
 
 mod exec_example;
+mod made;
 mod proofs;
 
 use crate::own_address::own_address;
@@ -45,6 +46,7 @@ case $verb in
 create) cp --reflink=auto "$backing" "$backing@.$name"; sync "$backing@.$name"; mv "$backing@.$name" "$backing@$name" ;;
 list)   for file in "$backing"@ha-*; do [ ! -e "$file" ] || echo "${file##*@}"; done ;;
 delete) rm -f "$backing@$name" ;;
+restore) cp --reflink=auto "$backing@$name" "$backing"; sync "$backing" ;;
 esac
 "#;
 

@@ -72,6 +72,24 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Start an instance from a backup, on a spare. Later writes are lost.
+    ///
+    /// Fences the instance's node and puts all its volumes, and the copy of its local disk, back to the backup. The old node's
+    /// own disk stays as it is while the node is quarantined.
+    #[command(after_help = "Example:\n  hactl instance restore web b12 --reason 'the upgrade failed' --wait")]
+    Restore {
+        /// Instance name.
+        name: String,
+        /// One of the backups in `hactl instance show`.
+        backup: String,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        yes: Yes,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Shut an instance's operating system down. It stays off and does not fail over.
     #[command(after_help = "Example:\n  hactl instance shutdown web --reason 'not needed this week' --wait")]
     Shutdown(PowerOrder),

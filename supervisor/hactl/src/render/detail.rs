@@ -227,6 +227,15 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
         "Volumes",
         described.volumes.iter().map(|volume| format!("{} at {}", volume.volume, volume.provider)),
     );
+    sheet.lines(
+        "Disk copy",
+        record.copy.iter().flat_map(|copy| {
+            let place = format!("{} on {} at {}", copy.size, copy.volume.volume, copy.volume.provider);
+            [copy.to_string(), place]
+                .into_iter()
+                .chain(copy.trouble.iter().map(|why| screen.tint(Tone::Bad, why)))
+        }),
+    );
     sheet.lines("Networks", described.networks.iter().map(ToString::to_string));
     sheet.lines("Boot", described.boot.iter().map(|boot| format!("{} from {}", boot.image, boot.provider)));
     sheet.lines("Member", described.member.iter().map(|member| member.0.to_string()));
@@ -236,6 +245,7 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     if let Some(order) = &record.evacuate {
         let Order { by, reason, at, .. } = &order.order;
         sheet.line("Evacuate", format!("{by}: {reason}, {}", screen.at(*at)));
+        sheet.lines("Restore", order.restore.iter().map(|backup| format!("from backup {backup}")));
     }
     sheet.lines("Waiting", detail.line.waiting.clone());
     sheet.lines("Backups", record.backups.iter().rev().map(|backup| self::backup(backup, screen)));
@@ -255,6 +265,7 @@ pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
     sheet.line("Instance", or_dash(decision.instance.as_ref().map(ToString::to_string)));
     sheet.line("From", format!("{}: {}", decision.from, decision.cause));
     sheet.line("To", or_dash(decision.spare.as_ref().map(ToString::to_string)));
+    sheet.lines("Data", decision.rollback.iter().map(ToString::to_string));
     sheet.line("Phase", plan.phase.to_string());
     if let Some(stuck) = &plan.stuck {
         sheet.line("Stuck", screen.tint(Tone::Bad, stuck));

@@ -179,6 +179,7 @@ impl Hand<'_> {
             runners_up: vec![],
             shutdown: None,
             start: Start::PowerOn,
+            rollback: None,
         };
         PlanId(self.step(Step::Begin(Box::new(decision))).await.0)
     }

@@ -1,0 +1,416 @@
+//! Builds the mirror as the leader says, and then watches it for as long as the system runs.
+
+use super::iscsi::{self, Initiator};
+use super::layout::{DATA, Disk, Layout, METADATA, SECTOR};
+use super::mirror::{Devices, Health, Table};
+use super::rules::{self, Content, Label, Move, Start};
+use super::start::{READY, SYSTEM, Settled};
+use super::talk::Leader;
+use super::{Log, boot_files, enable, label, put, text};
+use crate::watched::Watched;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+use vocabulary::{Bytes, CopyStage, DiskAnswer, DiskOrders, DiskReport, Epoch, Mirror, NodeId};
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How often the kernel is asked about the two halves, which costs a process.
+const HEALTH_EVERY: Duration = Duration::from_secs(1);
+/// A volume that answers nothing for so long counts as lost. Lower: a busy one costs the protection. Higher: writes wait longer.
+const STALL: Duration = Duration::from_secs(2);
+/// Between two reports while the copy is in sync, or not wanted. Each costs the leader a round trip to a quorum.
+const STEADY: Duration = Duration::from_secs(10);
+/// The same while it is behind or being copied.
+const BUSY: Duration = Duration::from_secs(2);
+/// How long a restart waits for the volume before it asks to go on alone.
+const VOLUME_WAIT: Duration = Duration::from_secs(10);
+/// Filling at full speed doubles the time to service. So it is slow until the write probe moves, or for so long.
+const SLOW_FILL_MAX: Duration = Duration::from_secs(120);
+const SPEED_LIMIT: &str = "/proc/sys/dev/raid/speed_limit_max";
+/// Between two looks for a new kernel.
+const BOOT_FILES_EVERY: Duration = Duration::from_secs(30);
+
+pub struct Guard {
+    leader: Leader,
+    initiator: Initiator,
+    log: Log,
+    node: NodeId,
+    orders: DiskOrders,
+    devices: Devices,
+    /// `None` on a spare that has no disk to fill.
+    local: Option<Disk>,
+    content: Content,
+    health: Option<(Health, Instant)>,
+    /// What the volume had answered when nothing waited for it, or it last answered more.
+    progress: (u64, Instant),
+    /// Requests waited for the volume at the last look.
+    was_busy: bool,
+    /// The speed limit to put back, and since when it is lowered.
+    slowed: Option<(String, Instant)>,
+    shared: Arc<Mutex<Shared>>,
+}
+
+/// Between the guard and the thread that saves the boot files, which may hang with either disk.
+struct Shared {
+    address: Option<String>,
+    /// Why a spare could not start from the volume.
+    unbootable: Option<String>,
+}
+
+impl Guard {
+    /// Returns once the disk may be mounted. A node that has no instance is switched off.
+    ///
+    /// # Errors
+    /// open-iscsi cannot be configured. Whatever else fails is tried again.
+    pub fn assemble(settled: &Settled) -> io::Result<Guard> {
+        let (config, mut log) = (&settled.config, Log::default());
+        let mut leader = Leader::new(config.boot_services.clone(), config.node.clone(), config.key.clone());
+        let orders = wait_for_orders(&mut leader, None, &mut log);
+        let unbootable = settled.inherited.is_none().then(|| "the system has not started yet".to_owned());
+        let mut guard = Guard {
+            leader,
+            initiator: Initiator::configure(&settled.disk)?,
+            log,
+            node: config.node.clone(),
+            orders,
+            devices: Devices::new(Layout { sectors: 0, partitions: vec![] }),
+            local: None,
+            content: Content::Filling,
+            health: None,
+            progress: (0, Instant::now()),
+            was_busy: false,
+            slowed: None,
+            shared: Arc::new(Mutex::new(Shared { address: None, unbootable })),
+        };
+        while guard.devices.table.is_none() {
+            let report = guard.try_to_assemble(settled.inherited.as_ref()).unwrap_or_else(|error| {
+                guard.log.say(format_args!("{error}; waiting"));
+                thread::sleep(HEALTH_EVERY);
+                None
+            });
+            if guard.devices.table.is_none() {
+                let report = report.map(|mirror| guard.report(mirror, None));
+                guard.orders = wait_for_orders(&mut guard.leader, report.as_ref(), &mut guard.log);
+                thread::sleep(LOOK_EVERY);
+            }
+        }
+        let DiskOrders { instance, epoch, .. } = &guard.orders;
+        put(format!("{SYSTEM}/run/ha-agent/epoch"), format!("{}\n", epoch.0))?;
+        let source =
+            if guard.content == Content::Filling { "the copy of its disk" } else { "its local disk" };
+        guard.log.say(format_args!("starting {instance} in {epoch} from {source}"));
+        writeln!(io::stdout(), "{READY}")?;
+        Ok(guard)
+    }
+
+    pub fn epoch(&self) -> Epoch {
+        self.orders.epoch
+    }
+
+    /// Builds the mirror, or gives what the leader has to be told first.
+    fn try_to_assemble(&mut self, inherited: Option<&Layout>) -> io::Result<Option<Mirror>> {
+        let placed = Some((self.orders.instance.clone(), self.orders.epoch));
+        // A disk that was moved to this machine says nothing about it.
+        let own = Disk::labelled().filter(|(_, label)| label.node == self.node);
+        let (disk, label) = own.max_by_key(|(_, label)| label.placed == placed).unzip();
+        let layout = match (inherited, &disk) {
+            (Some(layout), _) if layout.sectors > DATA => layout.clone(),
+            (_, Some(disk)) => disk.layout()?,
+            (_, None) => return Err(io::Error::other(format!("no disk here is enabled for {}", self.node))),
+        };
+        (self.local, self.devices.layout) = (disk, layout);
+        let table = match rules::start(&self.orders, label.as_ref(), inherited.is_some()) {
+            Start::Refuse(why) => return Err(io::Error::other(why)),
+            Start::Report(mirror) => return Ok(Some(mirror)),
+            Start::Alone(content) => {
+                self.mark(content)?;
+                if content == Content::Own { Table::Local } else { Table::Tracking }
+            }
+            Start::Mirrored => {
+                let Some(volume) = self.wait_for_volume()? else { return Ok(Some(Mirror::Stalled)) };
+                self.devices.use_volume(&volume)?;
+                self.content = Content::Mirrored;
+                Table::Both
+            }
+            Start::Fill => self.prepare_to_fill()?,
+        };
+        self.local.iter().try_for_each(|disk| self.devices.use_local(disk))?;
+        self.devices.switch(table).map(|()| None)
+    }
+
+    fn prepare_to_fill(&mut self) -> io::Result<Table> {
+        let volume = self.wait_for_volume()?.ok_or_else(|| io::Error::other(self.initiator.why_not()))?;
+        self.devices.use_volume(&volume)?;
+        let needed = self.devices.layout.sectors;
+        let fits = |disk: &Disk| disk.has_small_sectors() && disk.sectors().is_ok_and(|has| has >= needed);
+        let blank = Disk::local()
+            .filter(|disk| fits(disk) && label::is_zero(&disk.node(), 0..DATA).is_ok_and(|is| is));
+        self.local = self.local.take().filter(fits).or_else(|| blank.min_by_key(|disk| disk.sectors().ok()));
+        self.mark(Content::Filling)?;
+        let Some(disk) = &self.local else { return Ok(Table::Volume) };
+        // Without the boot code: started by its firmware, the disk would claim to be the node that it came from.
+        let mut head = label::read(&volume.node(), 0..METADATA)?;
+        head.iter_mut().take(440).for_each(|byte| *byte = 0);
+        label::write(&disk.node(), 0, &head)?;
+        // An old disk's superblock may count as newer than the volume's.
+        disk.forget_mirror()?;
+        volume.forget_mirror()?;
+        if self.slowed.is_none() {
+            self.slowed = Some((text(SPEED_LIMIT)?, Instant::now()));
+        }
+        put(SPEED_LIMIT, "1000").map(|()| Table::ToLocal)
+    }
+
+    fn mark(&mut self, content: Content) -> io::Result<()> {
+        let placed = Some((self.orders.instance.clone(), self.orders.epoch));
+        let label = Label { node: self.node.clone(), placed, content };
+        self.local.iter().try_for_each(|disk| disk.set_label(&label))?;
+        self.content = content;
+        Ok(())
+    }
+
+    fn volume(&mut self) -> io::Result<Option<Disk>> {
+        self.orders.address.as_ref().map_or(Ok(None), |address| self.initiator.reach(address))
+    }
+
+    fn wait_for_volume(&mut self) -> io::Result<Option<Disk>> {
+        let began = Instant::now();
+        loop {
+            match self.volume()? {
+                None if began.elapsed() < VOLUME_WAIT => thread::sleep(LOOK_EVERY / 5),
+                volume => return Ok(volume),
+            }
+        }
+    }
+
+    fn report(&self, mirror: Mirror, trouble: Option<String>) -> DiskReport {
+        let (DiskOrders { epoch, version, .. }, size) =
+            (self.orders.clone(), Bytes(self.devices.layout.sectors * SECTOR));
+        DiskReport { epoch, version, size, mirror, trouble }
+    }
+
+    /// Watches for ever.
+    ///
+    /// # Errors
+    /// Its second thread cannot be started.
+    pub fn watch(mut self, watched: &Watched) -> io::Result<std::convert::Infallible> {
+        let (shared, layout) = (Arc::clone(&self.shared), self.devices.layout.clone());
+        let head = self.local.as_ref().filter(|_| self.content != Content::Filling).map(Disk::node);
+        let keep = move || keep_boot_files(&shared, head.as_deref(), &layout);
+        thread::Builder::new().name("boot-files".into()).spawn(keep)?;
+        let mut told: Option<(DiskReport, Instant)> = None;
+        loop {
+            let report = match self.step(watched) {
+                Ok(None) => continue,
+                Ok(Some(report)) => report,
+                // Neither in sync nor able to go on alone, as far as anybody knows.
+                Err(error) if self.is_attached() => {
+                    self.report(Mirror::Filling { percent: 0 }, Some(error.to_string()))
+                }
+                Err(error) => self.report(Mirror::Detached, Some(error.to_string())),
+            };
+            let version = report.version;
+            if told.as_ref().is_none_or(|(before, at)| is_due(&report, before, at.elapsed())) {
+                self.tell(&report);
+                told = Some((report, Instant::now()));
+            }
+            if self.orders.version == version {
+                thread::sleep(LOOK_EVERY);
+            }
+        }
+    }
+
+    fn tell(&mut self, report: &DiskReport) {
+        match self.leader.ask(Some(report)) {
+            Ok(DiskAnswer::Runs(orders)) if orders.epoch == self.orders.epoch => {
+                self.shared
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .address
+                    .clone_from(&orders.address);
+                self.orders = orders;
+                report.trouble.iter().for_each(|why| self.log.say(why));
+            }
+            Ok(DiskAnswer::Runs(_)) => {
+                self.log.say("the instance was described anew; restart to protect its disk");
+            }
+            // Stopping a running system is the cluster's job.
+            Ok(DiskAnswer::Waits(why) | DiskAnswer::Halts(why)) => {
+                self.log.say(format_args!("no orders for the disk: {why}"));
+            }
+            Err(error) if report.mirror == Mirror::Stalled => {
+                self.log.say(format_args!("writes wait for the volume: {error}"));
+            }
+            Err(_) => {}
+        }
+    }
+
+    fn is_attached(&self) -> bool {
+        self.devices.table.is_some_and(Table::has_volume)
+    }
+
+    /// Looks, and obeys or reports.
+    fn step(&mut self, watched: &Watched) -> io::Result<Option<DiskReport>> {
+        if let Some((limit, _)) =
+            self.slowed.take_if(|(_, at)| watched.has_written() || at.elapsed() >= SLOW_FILL_MAX)
+        {
+            put(SPEED_LIMIT, limit)?;
+        }
+        // Whatever is wrong with open-iscsi, the guard must still be able to go on alone.
+        let volume = self.volume().unwrap_or_else(|error| {
+            self.initiator.refusal = Some(error.to_string());
+            None
+        });
+        if !self.is_attached() {
+            excuse(watched, false);
+        }
+        let (mirror, trouble) = match (&volume, self.is_attached()) {
+            (_, true) => self.look(volume.as_ref(), watched)?,
+            (Some(_), false) => (Mirror::Ready, None),
+            (None, false) => {
+                (Mirror::Detached, self.orders.address.as_ref().map(|_| self.initiator.why_not()))
+            }
+        };
+        match (rules::next_move(self.orders.stage, mirror), volume) {
+            (Some(Move::Detach), _) => {
+                excuse(watched, true);
+                self.devices.switch(if self.content == Content::Own {
+                    Table::Local
+                } else {
+                    Table::Tracking
+                })?;
+                self.log.say("writes go to the local disk alone");
+            }
+            (Some(Move::Attach), Some(volume)) => {
+                self.attach(&volume)?;
+                self.log.say("writes go to the volume too");
+            }
+            (Some(Move::Attach) | None, _) => return Ok(Some(self.report(mirror, trouble))),
+        }
+        (self.health, self.progress.1) = (None, Instant::now());
+        Ok(None)
+    }
+
+    fn attach(&mut self, volume: &Disk) -> io::Result<()> {
+        self.devices.use_volume(volume)?;
+        if self.content == Content::Mirrored {
+            return self.devices.switch(Table::Both);
+        }
+        self.local.iter().chain([volume]).try_for_each(Disk::forget_mirror)?;
+        self.devices.switch(Table::ToVolume)
+    }
+
+    /// At a mirror that has the volume.
+    fn look(&mut self, volume: Option<&Disk>, watched: &Watched) -> io::Result<(Mirror, Option<String>)> {
+        let (waiting, answered) = self.devices.traffic()?;
+        if waiting == 0 || answered != self.progress.0 {
+            self.progress = (answered, Instant::now());
+        }
+        let is_lost = volume.is_none() || self.progress.1.elapsed() >= STALL;
+        // A volume that is only slow delays writes too, for as long as the queue before it is.
+        let is_slow = std::mem::replace(&mut self.was_busy, waiting > 0) && waiting > 0;
+        excuse(watched, is_lost || is_slow);
+        if let Some(Err(error)) = volume.filter(|_| is_lost).map(|volume| self.devices.use_volume(volume)) {
+            self.log.say(error);
+        }
+        let needs_volume = |why: &str| {
+            let waits = is_lost.then(|| format!("writes wait, because the volume does not answer and {why}"));
+            waits.unwrap_or_else(|| why.to_owned())
+        };
+        if self.local.is_none() {
+            let size = Bytes(self.devices.layout.sectors * SECTOR);
+            let why = format!("the node has no blank disk of {size}; zero the first MiB of one, and restart");
+            return Ok((Mirror::Filling { percent: 0 }, Some(needs_volume(&why))));
+        }
+        let health = match self.health {
+            Some((health, at)) if at.elapsed() < HEALTH_EVERY && !is_lost => health,
+            _ => self.health.insert((Devices::health()?, Instant::now())).0,
+        };
+        if health == Health::InSync && self.content != Content::Mirrored {
+            self.mark(Content::Mirrored)?;
+        }
+        let unbootable = self.shared.lock().unwrap_or_else(PoisonError::into_inner).unbootable.clone();
+        let is_whole = self.orders.stage == CopyStage::Whole;
+        Ok(match (health, self.content) {
+            (Health::LocalFailed, _) => {
+                (Mirror::Filling { percent: 0 }, Some(needs_volume("the disk has failed; drain the node")))
+            }
+            (Health::Recovering { percent }, Content::Filling) => {
+                (Mirror::Filling { percent }, is_lost.then(|| needs_volume("the disk is not filled yet")))
+            }
+            (_, Content::Filling) => (Mirror::Filling { percent: 0 }, None),
+            // The storage refused a write, which multipath passes on, and the kernel has gone on alone.
+            (Health::VolumeFailed, _) => {
+                excuse(watched, true);
+                Devices::freeze().map(|()| (Mirror::Stalled, None))?
+            }
+            _ if is_lost => (Mirror::Stalled, None),
+            (Health::Recovering { percent }, _) => (Mirror::Copying { percent }, None),
+            (Health::InSync | Health::Resyncing, _) if is_whole => (Mirror::InSync, None),
+            (Health::InSync, _) if unbootable.is_none() => (Mirror::InSync, None),
+            (Health::InSync | Health::Resyncing, _) => (Mirror::Copying { percent: 99 }, unbootable),
+        })
+    }
+}
+
+fn is_due(report: &DiskReport, before: &DiskReport, since: Duration) -> bool {
+    let gist = |it: &DiskReport| (it.version, std::mem::discriminant(&it.mirror), it.trouble.clone());
+    let is_steady = report.mirror == Mirror::InSync || report.version.0 == 0;
+    report.mirror == Mirror::Stalled
+        || gist(report) != gist(before)
+        || since >= if is_steady { STEADY } else { BUSY }
+}
+
+/// A pause for the storage, or a service that has not started yet, must not make the node look dead.
+fn excuse(watched: &Watched, is_paused: bool) {
+    watched.excuse_writes(is_paused || !watched.has_written());
+}
+
+/// Asks until this node has an instance, and switches it off if it has none.
+fn wait_for_orders(leader: &mut Leader, report: Option<&DiskReport>, log: &mut Log) -> DiskOrders {
+    loop {
+        match leader.ask(report) {
+            Ok(DiskAnswer::Runs(orders)) => return orders,
+            Ok(DiskAnswer::Halts(why)) => {
+                log.say(format_args!("powering off: {why}, so its disk must not start"));
+                log.say(format_args!("cannot power off: {}", crate::kexec::power_off()));
+            }
+            Ok(DiskAnswer::Waits(why)) => log.say(format_args!("waiting: {why}")),
+            Err(error) => {
+                log.say(format_args!("waiting: {error}; to start without asking, boot with ha.disk=off"));
+            }
+        }
+        thread::sleep(HEALTH_EVERY);
+    }
+}
+
+/// `head`: the disk with the partition table.
+fn keep_boot_files(shared: &Mutex<Shared>, head: Option<&Path>, layout: &Layout) {
+    let (shared, mut log) = (|| shared.lock().unwrap_or_else(PoisonError::into_inner), Log::default());
+    let mut saved = None;
+    loop {
+        thread::sleep(HEALTH_EVERY);
+        let address = shared()
+            .address
+            .clone()
+            .filter(|_| saved.is_none_or(|at: Instant| at.elapsed() >= BOOT_FILES_EVERY));
+        // A RAM disk without the hook would start a spare from whatever disk it finds.
+        let Some(volume) = address.and_then(|it| iscsi::device(&it)).filter(|_| enable::has_hooks(SYSTEM))
+        else {
+            continue;
+        };
+        let boot = Path::new(SYSTEM).join("boot");
+        match text("/proc/cmdline")
+            .and_then(|args| boot_files::save(&volume.node(), &boot, head, layout, args))
+        {
+            Ok(()) => (shared().unbootable, saved) = (None, Some(Instant::now())),
+            Err(error) => {
+                let why = format!("cannot save the kernel on the volume: {error}");
+                log.say(&why);
+                shared().unbootable.iter_mut().for_each(|it| it.clone_from(&why));
+            }
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The session with the copy's volume, by an `iscsid` of our own: the system's would stand still with the system's disk.
+
+use super::layout::Disk;
+use super::settings::DiskConfig;
+use super::{entries, failed, put, run, text};
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+/// A lost volume fails its requests after about 4 s; the mirror's multipath device then holds them.
+const TIMES: &str = "\
+node.session.timeo.replacement_timeout = 1
+node.conn[0].timeo.noop_out_interval = 1
+node.conn[0].timeo.noop_out_timeout = 2
+node.conn[0].timeo.login_timeout = 3
+node.session.initial_login_retry_max = 1
+node.session.reopen_max = 0
+node.session.err_timeo.abort_timeout = 3
+node.session.err_timeo.lu_reset_timeout = 3
+node.session.err_timeo.tgt_reset_timeout = 3
+";
+
+pub(super) const MODULES: [&str; 2] = ["iscsi_tcp", "sd_mod"];
+
+/// Portal, target and LUN of `iscsi://PORTAL/TARGET/LUN`. They become arguments of `iscsiadm`.
+fn parts(address: &str) -> io::Result<(&str, &str, u16)> {
+    let read = || {
+        let (portal, rest) = address.strip_prefix("iscsi://")?.split_once('/')?;
+        let (target, lun) = rest.split_once('/')?;
+        portal.parse::<std::net::SocketAddr>().ok()?;
+        let is_name = target.starts_with(|c: char| c.is_ascii_lowercase())
+            && target.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte));
+        Some((portal, target, lun.parse().ok()?)).filter(|_| is_name)
+    };
+    read().ok_or_else(|| io::Error::other(format!("{address:?} is not the address of an iSCSI volume")))
+}
+
+fn session(target: &str) -> Option<PathBuf> {
+    let is_it = |session: &PathBuf| text(session.join("targetname")).is_ok_and(|name| name == target);
+    entries("/sys/class/iscsi_session").into_iter().find(is_it)
+}
+
+/// The volume's device, while it answers. Never waits.
+pub(super) fn device(address: &str) -> Option<Disk> {
+    let (_, target, lun) = parts(address).ok()?;
+    let session =
+        session(target).filter(|it| text(it.join("state")).is_ok_and(|state| state == "LOGGED_IN"))?;
+    let is_named = |path: &PathBuf, is: &dyn Fn(&str) -> bool| {
+        path.file_name().and_then(|it| it.to_str()).is_some_and(is)
+    };
+    let target = entries(session.join("device"))
+        .into_iter()
+        .find(|it| is_named(it, &|name| name.starts_with("target")))?;
+    let unit =
+        entries(target).into_iter().find(|it| is_named(it, &|name| name.ends_with(&format!(":{lun}"))))?;
+    let disk = Disk(entries(unit.join("block")).pop()?);
+    (text(unit.join("state")).ok()? == "running" && disk.node().exists() && disk.sectors().ok()? > 0)
+        .then_some(disk)
+}
+
+/// Keeps the daemon running, and logs in whenever there is no session.
+pub(super) struct Initiator {
+    daemon: Option<Child>,
+    login: Option<Child>,
+    /// Why the last login failed.
+    pub(super) refusal: Option<String>,
+}
+
+impl Initiator {
+    /// Overwrites open-iscsi's configuration: only for a root directory in memory.
+    pub(super) fn configure(config: &DiskConfig) -> io::Result<Initiator> {
+        let chap = config.chap_user.as_ref().zip(config.chap_secret()?).map(|(user, secret)| {
+            let key = "node.session.auth";
+            format!("{key}.authmethod = CHAP\n{key}.username = {user}\n{key}.password = {secret}\n")
+        });
+        put("/etc/iscsi/iscsid.conf", format!("{TIMES}{}", chap.unwrap_or_default()))?;
+        put("/etc/iscsi/initiatorname.iscsi", format!("InitiatorName={}\n", config.initiator))?;
+        // iscsid obeys only a caller whose name is root.
+        if !std::fs::exists("/etc/passwd")? {
+            put("/etc/passwd", "root:x:0:0::/:/bin/sh\n")?;
+        }
+        ["/run/lock/iscsi", "/var/lib/iscsi"].into_iter().try_for_each(std::fs::create_dir_all)?;
+        Ok(Initiator { daemon: None, login: None, refusal: None })
+    }
+
+    /// The volume, if it answers. Never waits for the storage.
+    pub(super) fn reach(&mut self, address: &str) -> io::Result<Option<Disk>> {
+        let (portal, target, _) = parts(address)?;
+        if self.daemon.as_mut().map_or(Ok(true), |daemon| daemon.try_wait().map(|ended| ended.is_some()))? {
+            // systemd spares processes whose name begins with @, also at shutdown (its ROOT_STORAGE_DAEMONS.md).
+            let mut daemon = Command::new("iscsid");
+            daemon
+                .arg0("@iscsid")
+                .arg("--foreground")
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(Stdio::null());
+            self.daemon = Some(daemon.spawn().map_err(failed("start iscsid"))?);
+            return Ok(None);
+        }
+        if let Some(login) = self.login.take_if(|login| !matches!(login.try_wait(), Ok(None))) {
+            let output = login.wait_with_output()?;
+            let said = String::from_utf8_lossy(&output.stderr);
+            let why = said.lines().find(|line| line.contains("error")).or_else(|| said.lines().next());
+            self.refusal = why.filter(|_| !output.status.success()).map(str::to_owned);
+        } else if self.login.is_none() && session(target).is_none() {
+            let node = |more: &[&str]| {
+                let mut command = Command::new("iscsiadm");
+                command.args(["--mode", "node", "--targetname", target, "--portal", portal]).args(more);
+                command
+            };
+            run(&mut node(&["--op", "new"]))?;
+            let login =
+                node(&["--login"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn();
+            self.login = Some(login.map_err(failed("run iscsiadm"))?);
+        }
+        Ok(device(address))
+    }
+
+    /// In words, for a volume that does not answer.
+    pub(super) fn why_not(&self) -> String {
+        let why = self.refusal.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
+        format!("the volume does not answer{why}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_cannot_become_an_option() {
+        assert_eq!(
+            parts("iscsi://[fd00::1]:3260/iqn.2026-01.x:a-1/1").unwrap(),
+            ("[fd00::1]:3260", "iqn.2026-01.x:a-1", 1)
+        );
+        for bad in ["", "iscsi://10.0.0.1:3260/--op/1", "iscsi://-h/iqn.x/1", "iscsi://10.0.0.1:1/iqn.x/../1"]
+        {
+            assert!(parts(bad).is_err(), "{bad}");
+        }
+    }
+}

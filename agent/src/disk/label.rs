@@ -1,0 +1,97 @@
+//! Reads and writes the guard's own sectors of a disk.
+
+use super::failed;
+use super::layout::{DATA, Disk, LABEL, METADATA, SECTOR};
+use super::rules::Label;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+const MAGIC: &[u8] = b"ha-agent disk 1\n";
+
+/// A value between a magic and a hash, so that a torn or foreign block reads as none.
+pub(super) fn framed(value: &impl Serialize, sectors: u64) -> io::Result<Vec<u8>> {
+    let json = serde_json::to_vec(value)?;
+    let mut block = [MAGIC, blake3::hash(&json).as_bytes(), &json].concat();
+    if block.len() >= bytes(sectors) {
+        return Err(io::Error::other("the description of the disk is too long"));
+    }
+    block.resize(bytes(sectors), 0);
+    Ok(block)
+}
+
+pub(super) fn unframed<T: DeserializeOwned>(block: &[u8]) -> Option<T> {
+    let (hash, rest) = block.strip_prefix(MAGIC)?.split_first_chunk::<32>()?;
+    let json = rest.split(|byte| *byte == 0).next()?;
+    (blake3::hash(json) == *hash).then(|| serde_json::from_slice(json).ok())?
+}
+
+/// Of the few sectors that are held in memory at once.
+fn bytes(sectors: u64) -> usize {
+    usize::try_from(sectors * SECTOR).unwrap_or(0)
+}
+
+pub(super) fn read(device: &Path, sectors: Range<u64>) -> io::Result<Vec<u8>> {
+    let mut block = vec![0; bytes(sectors.end - sectors.start)];
+    let read = File::open(device).and_then(|file| file.read_exact_at(&mut block, sectors.start * SECTOR));
+    read.map(|()| block).map_err(failed(format!("read {}", device.display())))
+}
+
+/// It is on the medium when this returns.
+pub(super) fn write(device: &Path, sector: u64, block: &[u8]) -> io::Result<()> {
+    let write = |file: File| file.write_all_at(block, sector * SECTOR).and_then(|()| file.sync_data());
+    File::options()
+        .write(true)
+        .open(device)
+        .and_then(write)
+        .map_err(failed(format!("write {}", device.display())))
+}
+
+pub(super) fn zero(device: &Path, sectors: Range<u64>) -> io::Result<()> {
+    write(device, sectors.start, &vec![0; bytes(sectors.end - sectors.start)])
+}
+
+pub(super) fn is_zero(device: &Path, sectors: Range<u64>) -> io::Result<bool> {
+    Ok(read(device, sectors)?.iter().all(|byte| *byte == 0))
+}
+
+impl Disk {
+    pub(super) fn label(&self) -> io::Result<Option<Label>> {
+        Ok(unframed(&read(&self.node(), LABEL..DATA)?))
+    }
+
+    pub(super) fn set_label(&self, label: &Label) -> io::Result<()> {
+        write(&self.node(), LABEL, &framed(label, DATA - LABEL)?)
+    }
+
+    /// Makes the kernel take it for a new half of a mirror.
+    pub(super) fn forget_mirror(&self) -> io::Result<()> {
+        zero(&self.node(), METADATA..LABEL)
+    }
+
+    /// The local disks that have a label.
+    pub(super) fn labelled() -> impl Iterator<Item = (Disk, Label)> {
+        Disk::local().filter_map(|disk| Some((disk.clone(), disk.label().ok()??)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_damaged_block_is_none(at in 0_usize..55, other in any::<Vec<u8>>()) {
+            let mut block = framed(&"seven", 1).unwrap();
+            prop_assert_eq!(unframed::<String>(&block), Some("seven".to_owned()));
+            block[at] ^= 1;
+            prop_assert_eq!(unframed::<String>(&block), None);
+            prop_assert_eq!(unframed::<Label>(&[MAGIC, &other].concat()), None);
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Starts the guard from the initial RAM disk, in a place that outlives it and needs nothing from the system's disk.
+
+use super::layout::Layout;
+use super::settings::{self, DiskConfig};
+use super::{Log, entries, failed, iscsi, put, run, spare, text};
+use crate::config::Config;
+use nix::mount::{MsFlags, mount};
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::mman::{MlockAllFlags, mlockall};
+use std::io::{self, BufRead, BufReader};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// The agent's configuration, as the hooks put it into the RAM disk.
+const CONFIG: &str = "/etc/ha-agent/disk.toml";
+/// Exists while a guard runs.
+pub(super) const PID_FILE: &str = "/run/ha-agent/guard.pid";
+/// The system's root directory, once it has started.
+pub(super) const SYSTEM: &str = "/proc/1/root";
+const HOME: &str = "/run/ha-agent/root";
+pub(super) const PROGRAMS: [&str; 3] = ["dmsetup", "iscsid", "iscsiadm"];
+const SEARCHED: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
+/// The guard does their work. open-iscsi's would also end its session at shutdown.
+const REPLACED: [&str; 4] = ["ha-agent.service", "iscsid.service", "iscsid.socket", "open-iscsi.service"];
+/// What the guard prints when the disk may be mounted.
+pub(super) const READY: &str = "ready";
+
+/// Returns when the disk may be mounted. A guard that fails is started again: going on without one is a human's decision.
+///
+/// # Errors
+/// The guard cannot be started at all.
+pub fn start() -> io::Result<()> {
+    if text("/proc/cmdline")?.split_whitespace().any(|word| word == "ha.disk=off") {
+        Log::default().say("ha.disk=off: starting from the local disk without asking the members");
+        return Ok(());
+    }
+    let mut guard = Command::new(std::env::current_exe()?);
+    guard.arg0("@ha-agent").args(["disk", "guard"]).env("PATH", SEARCHED.join(":")).process_group(0);
+    guard.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(std::fs::File::create("/dev/kmsg")?);
+    loop {
+        let mut child = guard.spawn().map_err(failed("start the guard"))?;
+        let line = child.stdout.take().and_then(|out| BufReader::new(out).lines().next()).transpose()?;
+        if line.as_deref() == Some(READY) {
+            return Ok(());
+        }
+        child.wait()?;
+        std::thread::sleep(std::time::Duration::from_secs(5));
+    }
+}
+
+/// What the guard has read before the RAM disk goes.
+pub struct Settled {
+    pub config: Config,
+    pub(super) disk: DiskConfig,
+    /// The disk's layout, if a standby image has started this kernel.
+    pub(super) inherited: Option<Layout>,
+}
+
+/// Moves this process out of the RAM disk. Call it before there are threads.
+///
+/// # Errors
+/// Something is missing in the RAM disk.
+pub fn settle() -> io::Result<Settled> {
+    settle_quietly().inspect_err(|error| {
+        Log::default().say(format_args!("{error}; to start without the guard, boot with ha.disk=off"));
+    })
+}
+
+fn settle_quietly() -> io::Result<Settled> {
+    let (mut config, mut disk) = settings::read(Path::new(CONFIG))?;
+    let mut probe = config.write_probe.take();
+    let mut inherited = None;
+    if std::fs::exists(spare::CONFIG)? {
+        (config, disk) = settings::read(Path::new(spare::CONFIG))?;
+        inherited = Some(serde_json::from_str(&text(spare::LAYOUT)?)?);
+    }
+    probe.iter_mut().for_each(|probe| probe.file = below(SYSTEM, &probe.file));
+    config.write_probe = probe;
+    let modules = ["dm_raid", "raid1", "dm_multipath", "dm_round_robin"];
+    run(Command::new("modprobe").arg("-a").args(modules).args(iscsi::MODULES))?;
+    tell_the_system()?;
+    // systemd ends whatever is left in the control group of the unit that ran the hook.
+    let group = "/sys/fs/cgroup/cgroup.procs";
+    std::fs::exists(group)?.then(|| put(group, "0")).transpose()?;
+    put("/proc/self/oom_score_adj", "-1000")?;
+    move_out().map_err(failed("move the guard out of the RAM disk"))?;
+    mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE)?;
+    Ok(Settled { config, disk, inherited })
+}
+
+pub(super) fn below(root: &str, path: &Path) -> PathBuf {
+    Path::new(root).join(path.strip_prefix("/").unwrap_or(path))
+}
+
+pub(super) fn program(name: &str) -> Option<PathBuf> {
+    SEARCHED.into_iter().map(|directory| Path::new(directory).join(name)).find(|path| path.exists())
+}
+
+/// `/run` goes on into the system.
+fn tell_the_system() -> io::Result<()> {
+    put(PID_FILE, std::process::id().to_string())?;
+    for unit in REPLACED {
+        put(
+            format!("/run/systemd/system/{unit}.d/ha-agent-disk.conf"),
+            format!("[Unit]\nConditionPathExists=!{PID_FILE}\n"),
+        )?;
+    }
+    for link in entries(spare::LINKS) {
+        if let Some(name) =
+            link.file_name().and_then(|it| it.to_str()).filter(|it| it.starts_with(spare::LINK_PREFIX))
+        {
+            put(format!("/run/systemd/network/{name}"), text(&link)? + "\n")?;
+        }
+    }
+    Ok(())
+}
+
+/// Into a ramfs, which is never swapped, among mounts that nobody else can unmount.
+fn move_out() -> io::Result<()> {
+    let fresh = |kind: &str, at: &Path| {
+        std::fs::create_dir_all(at)?;
+        mount(Some(kind), at, Some(kind), MsFlags::empty(), None::<&str>).map_err(io::Error::from)
+    };
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
+    fresh("ramfs", Path::new(HOME))?;
+    for name in PROGRAMS {
+        let program = program(name).ok_or_else(|| io::Error::other(format!("{name} is missing")))?;
+        // What ldd(1) does.
+        let libraries = run(Command::new(&program).env("LD_TRACE_LOADED_OBJECTS", "1"))?;
+        for file in libraries
+            .split_whitespace()
+            .filter(|word| word.starts_with('/'))
+            .map(Path::new)
+            .chain([&*program])
+        {
+            let to = below(HOME, file);
+            to.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+            if !to.exists() {
+                std::fs::copy(file, to)?;
+            }
+        }
+    }
+    for (kind, at) in [("proc", "proc"), ("sysfs", "sys"), ("devtmpfs", "dev")] {
+        fresh(kind, &Path::new(HOME).join(at))?;
+    }
+    std::fs::create_dir_all(Path::new(HOME).join("etc/ha-agent"))?;
+    std::os::unix::fs::chroot(HOME)?;
+    std::env::set_current_dir("/")
+}

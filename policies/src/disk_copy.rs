@@ -1,0 +1,338 @@
+//! The copy of an instance's local disk: its stages, and what a failover may start from (`docs/local-disks.md`). Part of `apply`.
+//!
+//! While a copy is whole, its node acknowledges no write that the volume lacks, so revoking the volume fences the disk too (R3).
+//! The node goes on alone only after [`CopyStage::Apart`] is committed, and that never happens while a failover is decided.
+
+use crate::apply::{Story, instance_key, node_key, not_there};
+use crate::command::Rejected;
+use crate::plan::{Decision, Older, Phase, Rollback, Verdict};
+use crate::state::{ClusterState, DiskCopy, InstanceRecord, NodeRecord, NodeState, Order};
+use crate::text::printable;
+use crate::waiting::Waiting;
+use serde_json::json;
+use std::sync::Arc;
+use vocabulary::words::*;
+use vocabulary::{
+    Action, CopyStage, DiskAnswer, DiskOrders, DiskReport, DiskVolume, Mirror, ProviderKind, SnapshotName,
+    Volume,
+};
+
+/// Characters of an instance's name in its volume's, which has 36 at most.
+const NAME_PART_MAX: usize = 16;
+/// The pause before a round's backup that failed is tried again.
+const BACKUP_RETRY: Millis = Millis(10_000);
+
+/// What a guard's report leads to.
+enum Change {
+    /// The copy is as this from now on; `None`: it is given up.
+    Copy(Option<DiskCopy>),
+    /// A round is due, and the volume's last state must be kept first.
+    BackUp,
+}
+
+impl ClusterState {
+    /// How much of the local disk a failover may lose, if the policy protects it.
+    pub fn loss_max(&self, record: &InstanceRecord) -> Option<Millis> {
+        self.policies.get(&record.policy)?.policy.disks.loss_max
+    }
+
+    /// The `loss_max` of a copy that is renewed in rounds.
+    pub fn rounds(&self, record: &InstanceRecord) -> Option<Millis> {
+        self.loss_max(record).filter(|loss_max| *loss_max > Millis(0))
+    }
+
+    /// What a node's guard is told.
+    pub fn disk_answer(&self, node: &NodeId) -> DiskAnswer {
+        if self.unverified().is_some() {
+            return DiskAnswer::Waits("the cluster's data may be out of date; run `hactl verify`".to_owned());
+        }
+        let Some(home) = self.nodes.get(node) else {
+            return DiskAnswer::Waits(format!("there is no node {node}"));
+        };
+        let Some(record) = self.served_by(home) else {
+            return DiskAnswer::Halts(format!("{node} is {}", home.state));
+        };
+        let copy = record.copy.as_deref();
+        DiskAnswer::Runs(DiskOrders {
+            instance: record.instance.name.clone(),
+            epoch: record.epoch,
+            version: copy.map_or(LogIndex(0), |copy| copy.version),
+            stage: copy.map_or(CopyStage::Apart, |copy| copy.stage),
+            was_whole: copy.is_some_and(|copy| copy.was_whole),
+            address: record.instance.disk.as_ref().map(|disk| disk.address.clone()),
+        })
+    }
+
+    fn served_by(&self, home: &NodeRecord) -> Option<&InstanceRecord> {
+        self.instance_on(&home.node.name).filter(|_| matches!(home.state, NodeState::Active { .. }))
+    }
+
+    /// True if the report would change something, and so is worth an entry in the log.
+    pub fn is_disk_news(&self, node: &NodeId, report: &DiskReport, now: Wall) -> bool {
+        self.disk_change(node, report, LogIndex(self.applied.0.saturating_add(1)), now).is_some()
+    }
+
+    fn disk_change(&self, node: &NodeId, report: &DiskReport, index: LogIndex, at: Wall) -> Option<Change> {
+        let record = self.served_by(self.nodes.get(node)?).filter(|record| record.epoch == report.epoch)?;
+        if self.unverified().is_some() || self.plan_of_node(node).is_some() {
+            return None;
+        }
+        let Some(copy) = record.copy.as_deref() else {
+            let first = self.first_copy(record, report, index, at)?;
+            return Some(Change::Copy(Some(first)));
+        };
+        if copy.version != report.version {
+            return None;
+        }
+        let trouble =
+            report.trouble.as_deref().map(|text| printable(&text.chars().take(TEXT_MAX).collect::<String>()));
+        let seen = DiskCopy { percent: None, trouble, ..copy.clone() };
+        let enter = |stage, older| DiskCopy { stage, older, version: index, since: at, ..seen.clone() };
+        let until_now = Some(Older { as_of: at, snapshot: None });
+        let splits = self.rounds(record).is_some() && record.evacuate.is_none();
+        let next = match (copy.stage, report.mirror) {
+            (_, Mirror::Unguarded) if self.loss_max(record).is_none() => return Some(Change::Copy(None)),
+            (_, Mirror::Unguarded) if copy.was_whole || copy.stage != CopyStage::Apart => {
+                DiskCopy { was_whole: false, began: record.epoch, ..enter(CopyStage::Apart, None) }
+            }
+            (CopyStage::Whole, Mirror::Stalled) => enter(CopyStage::Apart, until_now),
+            (CopyStage::Whole, Mirror::InSync) if splits => enter(CopyStage::Apart, until_now),
+            // The log is behind what happened, as after a restore of the cluster.
+            (CopyStage::Whole, Mirror::Detached | Mirror::Ready | Mirror::Copying { .. }) => {
+                enter(CopyStage::Apart, None)
+            }
+            (CopyStage::Copying, Mirror::InSync) => {
+                DiskCopy { was_whole: true, ..enter(CopyStage::Whole, None) }
+            }
+            (CopyStage::Copying, Mirror::Stalled | Mirror::Detached) => enter(CopyStage::Apart, copy.older),
+            (CopyStage::Apart, Mirror::Ready) => match self.join(record, copy, at) {
+                Join::Keeping(older) => enter(CopyStage::Copying, older),
+                Join::BackUpFirst => return Some(Change::BackUp),
+                Join::NotYet => seen,
+            },
+            (_, Mirror::Copying { percent } | Mirror::Filling { percent }) => {
+                DiskCopy { percent: Some(percent.min(100)), ..seen }
+            }
+            (_, _) => seen,
+        };
+        (next != *copy).then_some(Change::Copy(Some(next)))
+    }
+
+    fn first_copy(
+        &self,
+        record: &InstanceRecord,
+        report: &DiskReport,
+        index: LogIndex,
+        at: Wall,
+    ) -> Option<DiskCopy> {
+        self.loss_max(record).filter(|_| report.mirror != Mirror::Unguarded)?;
+        // The index keeps a later instance of this name away from the volume.
+        let name: String = record.instance.name.as_str().chars().take(NAME_PART_MAX).collect();
+        let volume = format!("{name}-disk-{}", index.0).parse().ok()?;
+        Some(DiskCopy {
+            volume: Volume { provider: self.disk_provider(record).ok()?.clone(), volume },
+            size: report.size,
+            began: record.epoch,
+            stage: CopyStage::Apart,
+            version: index,
+            since: at,
+            was_whole: false,
+            older: None,
+            percent: None,
+            trouble: None,
+        })
+    }
+
+    /// Whether a volume that answers may be brought up to date, which destroys the state that it has.
+    fn join(&self, record: &InstanceRecord, copy: &DiskCopy, at: Wall) -> Join {
+        if record.backing_up().is_some() || record.instance.disk.is_none() {
+            return Join::NotYet;
+        }
+        let (Some(loss_max), Some(Older { as_of, snapshot: None })) = (self.rounds(record), copy.older)
+        else {
+            return Join::Keeping(copy.older.filter(|older| older.snapshot.is_some()));
+        };
+        let last = record.backups.last().filter(|backup| backup.id.0 > copy.version.0);
+        let is_due = record.evacuate.is_some() || at.since(as_of).0 >= loss_max.0 / 2;
+        match last {
+            _ if !is_due => Join::NotYet,
+            Some(backup) if backup.kept() == backup.actions.len() => {
+                Join::Keeping(Some(Older { as_of, snapshot: Some(SnapshotName::Backup(backup.id)) }))
+            }
+            Some(backup) if at.since(backup.order.at) < BACKUP_RETRY => Join::NotYet,
+            Some(_) | None => Join::BackUpFirst,
+        }
+    }
+
+    pub(crate) fn take_disk_report(
+        &mut self,
+        story: &mut Story,
+        node: &NodeId,
+        report: &DiskReport,
+    ) -> Result<(), Rejected> {
+        let Some(change) = self.disk_change(node, report, story.index, story.at) else { return Ok(()) };
+        let name =
+            self.instance_on(node).ok_or_else(|| not_there("instance on", node))?.instance.name.clone();
+        let copy = match change {
+            Change::BackUp => return self.back_up(story, Order::CLUSTER, &name, "before a round of copying"),
+            Change::Copy(copy) => copy,
+        };
+        let record = self.instances.get_mut(&name).ok_or_else(|| not_there("instance", &name))?;
+        if copy.is_none() {
+            Arc::make_mut(&mut record.instance).disk = None;
+        }
+        let is_staged = copy.as_ref().is_none_or(|copy| copy.version == story.index);
+        let told = copy.as_ref().map_or_else(|| "given up".to_owned(), ToString::to_string);
+        record.copy = copy.map(Box::new);
+        if is_staged {
+            let stage = record.copy.as_ref().map(|copy| copy.stage);
+            story.tell(
+                &[instance_key(&name), node_key(node)],
+                "disk_copy_changed",
+                json!({ "instance": name, "node": node, "stage": stage }),
+                format!("the copy of {name}'s disk is {told}"),
+            );
+            // It was given for another loss.
+            self.node_mut(node)?.approved = None;
+        }
+        Ok(())
+    }
+
+    /// What makes the volume of a copy that has none yet.
+    pub(crate) fn volume_maker(&self, home: &NodeRecord) -> Option<Action> {
+        let record = self.served_by(home).filter(|record| record.lacks_disk_volume())?;
+        let DiskCopy { volume: Volume { provider, volume }, size, .. } = record.copy.as_deref()?.clone();
+        Some(Action::MakeVolume { node: home.node.name.clone(), provider, volume, size })
+    }
+
+    /// From now on it moves with the instance like any other volume.
+    pub(crate) fn volume_made(&mut self, action: &Action, address: &str) {
+        let home = self.nodes.get(action.node());
+        let home = home.filter(|home| self.volume_maker(home).as_ref() == Some(action));
+        let name = home.and_then(|home| self.served_by(home)).map(|record| record.instance.name.clone());
+        if let Some(record) = name.and_then(|name| self.instances.get_mut(&name))
+            && let Some(DiskCopy { volume, size, .. }) = record.copy.as_deref().cloned()
+        {
+            let address = address.to_owned();
+            Arc::make_mut(&mut record.instance).disk = Some(DiskVolume { volume, size, address });
+        }
+    }
+
+    /// The older state that the instance would go on from if its node failed at that time, and whether the policy accepts the loss.
+    ///
+    /// # Errors
+    /// [`Waiting::NoDiskCopy`] if there is nothing to start from.
+    pub(crate) fn fallback(
+        &self,
+        record: &InstanceRecord,
+        failed: Option<Wall>,
+    ) -> Result<Option<(Older, bool)>, Waiting> {
+        let copy = match record.copy.as_deref() {
+            None if self.loss_max(record).is_none() => return Ok(None),
+            Some(copy) if copy.stage == CopyStage::Whole => return Ok(None),
+            copy => copy,
+        };
+        let Some(older) = copy.and_then(|copy| copy.older) else {
+            return Err(Waiting::NoDiskCopy { is_begun: copy.is_some() });
+        };
+        let is_within = |(loss_max, at): (Millis, Wall)| at.since(older.as_of) <= loss_max;
+        Ok(Some((older, self.rounds(record).zip(failed).is_some_and(is_within))))
+    }
+
+    /// Why the instance would not come back by itself if its node failed now.
+    pub fn disk_obstacle(&self, record: &InstanceRecord, now: Wall) -> Option<Waiting> {
+        match self.fallback(record, Some(now)) {
+            Ok(None | Some((_, true))) => None,
+            Ok(Some((older, false))) => Some(behind(record, older)),
+            Err(why) => Some(why),
+        }
+    }
+
+    /// What a move of the instance that begins now would lose.
+    pub(crate) fn rollback(&self, record: &InstanceRecord) -> Result<Option<Rollback>, Waiting> {
+        let instance = &record.instance;
+        // A spare that is given up may not have got the restored volumes.
+        if let Some(plan) = self.plan_of_instance(&instance.name).filter(|plan| plan.phase == Phase::Moving) {
+            return Ok(plan.decision.rollback.clone());
+        }
+        if let Some(backup) = record.evacuate.as_ref().and_then(|order| order.restore) {
+            return Ok(Some(Rollback::Backup(backup)));
+        }
+        let from = self.nodes.get(&record.node);
+        let failed = from.filter(|from| matches!(from.verdict, Verdict::Failed(_))).map(|from| from.judged);
+        match self.fallback(record, failed)? {
+            None => Ok(None),
+            Some((older, is_within)) if is_within || from.is_some_and(|from| from.approved.is_some()) => {
+                Ok(Some(Rollback::Disk(older)))
+            }
+            Some((older, _)) => Err(behind(record, older)),
+        }
+    }
+
+    /// A leader may have decided just as the node got leave to go on alone.
+    pub(crate) fn check_rollback(&self, decision: &Decision) -> Result<(), Rejected> {
+        let Some(record) = decision.instance.as_ref().and_then(|name| self.instances.get(name)) else {
+            return Ok(());
+        };
+        if self.rollback(record).is_ok_and(|rollback| rollback == decision.rollback) {
+            return Ok(());
+        }
+        let why = "the state of its data has changed since the failover was decided".to_owned();
+        Err(Rejected::BadValue { what: instance_key(&record.instance.name), why })
+    }
+
+    /// Where the copy of the instance's disk is made.
+    fn disk_provider(&self, record: &InstanceRecord) -> Result<&ProviderId, String> {
+        let named = self.policies.get(&record.policy).and_then(|it| it.policy.disks.provider.as_ref());
+        let able = self.providers.values().filter(|it| matches!(it.kind, ProviderKind::Iscsi { .. }));
+        let mut able = able.map(|it| &it.name).filter(|name| named.is_none_or(|named| named == *name));
+        match (able.next(), able.next(), named) {
+            (Some(only), None, _) => Ok(only),
+            (Some(_), Some(_), _) => {
+                Err("several providers could hold its copy; set disks.provider".to_owned())
+            }
+            (None, _, Some(named)) => Err(format!("disks.provider {named} is no provider of kind `iscsi`")),
+            (None, _, None) => Err("its copy needs a provider of kind `iscsi`; add one".to_owned()),
+        }
+    }
+
+    /// Refuses to protect a local disk where that cannot work.
+    pub(crate) fn check_disks(&self) -> Result<(), Rejected> {
+        let is_protected =
+            |record: &&InstanceRecord| record.copy.is_some() || self.loss_max(record).is_some();
+        for record in self.instances.values().filter(is_protected) {
+            let instance = &record.instance;
+            let why = if instance.boot.is_some() {
+                Some("it has a `boot` source, so it does not start from that disk".to_owned())
+            } else if instance.member.is_some() {
+                Some("it runs a member, so after a power cut each would wait for the other".to_owned())
+            } else {
+                self.disk_provider(record).err().filter(|_| record.copy.is_none())
+            };
+            if let Some(why) = why {
+                let why = format!("its local disk cannot be protected (disks.loss_max): {why}");
+                return Err(Rejected::BadValue { what: instance_key(&instance.name), why });
+            }
+        }
+        Ok(())
+    }
+}
+
+enum Join {
+    NotYet,
+    BackUpFirst,
+    /// With what a failover can start from meanwhile.
+    Keeping(Option<Older>),
+}
+
+fn behind(record: &InstanceRecord, older: Older) -> Waiting {
+    Waiting::DiskBehind { instance: record.instance.name.clone(), as_of: older.as_of }
+}
+
+impl DiskCopy {
+    /// The instance has a new node, for which the volume is all there is.
+    pub(crate) fn move_on(&mut self, story: &Story) {
+        (self.stage, self.version, self.since) = (CopyStage::Whole, story.index, story.at);
+        (self.was_whole, self.older, self.percent, self.trouble) = (true, None, Some(0), None);
+    }
+}

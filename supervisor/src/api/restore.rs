@@ -1,0 +1,69 @@
+//! Restores an instance from a backup.
+
+use super::answers::Committed;
+use super::change::{Body, checked, propose};
+use super::read::parse;
+use super::{ApiState, Code, Problem, tenant};
+use crate::auth::Caller;
+use crate::seal::Secret;
+use axum::extract::{Path, State};
+use axum::{Extension, Json};
+use policies::{BackupId, Command, ProviderKind, SnapshotName, Volume, causes};
+use provisioning::{Backend, Provider, Us, Wish};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+/// For the storage to say whether it has the backup.
+const LOOK_MAX: Duration = Duration::from_secs(8);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Restoring {
+    /// The backup, as `b12` or `ha-b12`.
+    pub backup: String,
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
+/// Fences an instance's node, puts its volumes back to a backup and starts it on a spare. Later writes are lost.
+#[utoipa::path(post, path = "/v1/instances/{name}/restore", params(("name" = String, Path)), request_body = Restoring, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(super) async fn restore(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Body(Restoring { backup, reason }): Body<Restoring>,
+) -> Result<Json<Committed>, Problem> {
+    let (instance, reason) = (parse(&name)?, checked(&reason)?);
+    let backup: BackupId = parse(backup.strip_prefix("ha-").unwrap_or(&backup))?;
+    let record = state.store.read(|it| tenant::instance(it, &caller, &instance).cloned())?;
+    let deadline = Instant::now() + LOOK_MAX;
+    for volume in record.instance.all_volumes() {
+        can_restore(&state, volume, backup, deadline).await.map_err(|why| {
+            let error = format!("cannot restore {} from {backup}: {why}; nothing was changed", volume.volume);
+            Problem::new(Code::Rejected, error, format!("`hactl instance show {name}` lists its backups"))
+        })?;
+    }
+    propose(&state, &caller, Command::Restore { instance, backup, reason }).await
+}
+
+/// Asked before the fence, after which there is no way back (R4). `apply` refuses providers of other kinds.
+async fn can_restore(
+    state: &ApiState,
+    volume: &Volume,
+    backup: BackupId,
+    deadline: Instant,
+) -> Result<(), String> {
+    let provider = state.store.read(|it| it.provider(&volume.provider)).map_err(|why| why.to_string())?;
+    let ProviderKind::Iscsi { token, .. } = &provider.kind else { return Ok(()) };
+    let token =
+        state.seal.open(Secret::ProviderToken(&provider.name), token).map_err(|error| causes(&error))?;
+    let backend =
+        Backend::from_config(&provider.kind, &token, Us::nobody()).map_err(|error| causes(&error))?;
+    let wish = Wish::Restored { volume: volume.volume.clone(), name: SnapshotName::Backup(backup) };
+    backend.look(&wish, deadline).await.map(drop).map_err(|error| match error {
+        provisioning::ProviderError::Refused { why, .. } => why.to_string(),
+        other => causes(&other),
+    })
+}
