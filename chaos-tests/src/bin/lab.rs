@@ -60,6 +60,14 @@ enum Verb {
         #[arg(default_values = ["leader-hangs", "leader-drained", "power-cut"])]
         trials: Vec<lab::inside::Trial>,
     },
+    /// Bring it up with Debian on a local disk, let things go wrong, take it down
+    Disks {
+        /// Which trials, in this order; default: all
+        trials: Vec<lab::disks::Trial>,
+        /// What makes its initial RAM disk
+        #[arg(long, default_value = "initramfs-tools")]
+        generator: lab::Generator,
+    },
     /// End the lab that is up
     Down,
 }
@@ -81,6 +89,7 @@ fn run(cli: &Cli) -> Result<()> {
         let tell = |what: &str| say(&format!("  {what}"));
         let mut lab = match cli.verb {
             Verb::Inside { .. } => Lab::build_inside(&home, &tell).await?,
+            Verb::Disks { generator, .. } => Lab::build_with_disks(&home, generator, &tell).await?,
             Verb::Up
             | Verb::Demo
             | Verb::Test { .. }
@@ -98,6 +107,10 @@ fn run(cli: &Cli) -> Result<()> {
             Verb::Bench { runs } => lab::bench(&lab, *runs, &say).await.map_err(Into::into),
             Verb::Soak { failovers } => lab::soak(&mut lab, *failovers, &say).await.map_err(Into::into),
             Verb::Inside { trials } => lab::inside::test(&mut lab, trials, &say).await.map_err(Into::into),
+            Verb::Disks { trials, .. } => {
+                let trials = if trials.is_empty() { lab::disks::Trial::value_variants() } else { trials };
+                lab::disks::test(&mut lab, trials, &say).await.map_err(Into::into)
+            }
             Verb::Down => Ok(()),
         };
         lab.end().await?;

@@ -3,7 +3,7 @@
 //! What it never does: read or write a file.
 
 use super::guest::Files;
-use super::{INSTANCES, MACHINES, VLAN_PARK, VLAN_TENANT, at};
+use super::{INSTANCES, Layout, MACHINES, VLAN_PARK, VLAN_TENANT, at};
 use crate::rack::description::MachineDescription;
 use std::fmt::Write;
 
@@ -17,14 +17,14 @@ pub(super) fn first_script_url() -> String {
 }
 
 /// Providers, nodes and instances, as TOML.
-pub(super) fn inventory(machines: &[MachineDescription], ca: &str, token: &str) -> String {
+pub(super) fn inventory(machines: &[MachineDescription], ca: &str, token: &str, layout: Layout) -> String {
     let mut text = providers(ca, token);
     for (number, machine) in (1..=MACHINES).zip(machines) {
         // Writing into a String cannot fail.
         write!(text, "{}", node(number, machine)).ok();
     }
-    for number in 1..=INSTANCES {
-        write!(text, "{}", instance(number)).ok();
+    for number in 1..=layout.instances {
+        write!(text, "{}", instance(number, layout)).ok();
     }
     text
 }
@@ -46,7 +46,7 @@ fn providers(ca: &str, token: &str) -> String {
         at::HA_STORAGE,
         boot_services()
     );
-    text += &image("standby", "ha.standby");
+    text += &image("standby", r"ha.standby BOOTIF=01-$\\{netX/mac:hexhyp\\}");
     for number in 1..=INSTANCES {
         let args = format!(
             "ha.instance={{instance}} ha.epoch={{epoch}} lab.initiator={{initiator}} lab.target={} lab.portal={} \
@@ -91,12 +91,16 @@ fn node(number: u8, machine: &MachineDescription) -> String {
     )
 }
 
-fn instance(number: u8) -> String {
+fn instance(number: u8, layout: Layout) -> String {
+    let from_network = format!(
+        "volumes = [{{ provider = \"array\", volume = \"vol-{number}\" }}]\n\
+         boot = {{ provider = \"pxe\", image = \"web-{number}\" }}\n"
+    );
     format!(
         "\n[[instance]]\nname = \"web-{number}\"\nnode = \"node-{number}\"\npolicy = \"quick\"\n\
-         volumes = [{{ provider = \"array\", volume = \"vol-{number}\" }}]\n\
-         networks = [{{ vlan = {VLAN_TENANT}, mac = \"{}\" }}]\nboot = {{ provider = \"pxe\", image = \"web-{number}\" }}\n",
-        at::instance_mac(number)
+         networks = [{{ vlan = {VLAN_TENANT}, mac = \"{}\" }}]\n{}",
+        at::instance_mac(number),
+        if layout.local_disks.is_none() { from_network.as_str() } else { "" }
     )
 }
 
@@ -114,7 +118,7 @@ mod tests {
             ..RackSpec::new("quick".parse().unwrap(), vec![])
         };
         let rack = Description::draw(&spec).unwrap();
-        let text = inventory(&rack.machines, "certificate\n", "token");
+        let text = inventory(&rack.machines, "certificate\n", "token", crate::lab::lab::OUTSIDE);
         let documents: Documents = toml::from_str(&text).unwrap_or_else(|error| panic!("{error}\n{text}"));
         assert_eq!((documents.providers.len(), documents.nodes.len(), documents.instances.len()), (3, 4, 2));
     }

@@ -234,6 +234,10 @@ async fn make_ports(dir: &Path) -> Result<(), DemoError> {
             vsctl(dir, &["add-port", "sw0", &port, &tag]).await?;
         }
     }
+    // For machines that copy whole disks: an emulated processor spends its time per packet.
+    for port in (1..=MACHINES).map(|number| Card::Infra.port(number)).chain(["inf".to_owned()]) {
+        vsctl(dir, &["set", "interface", &port, "mtu_request=9000"]).await?;
+    }
     Ok(())
 }
 

@@ -158,7 +158,8 @@ impl Files {
         }
         for (number, machine) in (1..=MACHINES).zip(machines) {
             let secret = format!("node-{number} {}\n", storage::chap_secret(number));
-            let files = [("/etc/ha-agent.toml", &*agent_config(machine, layout)), ("/etc/chap", &*secret)];
+            let files =
+                [("/etc/ha-agent.toml", &*agent_config(number, machine, layout)), ("/etc/chap", &*secret)];
             let disk = guest.own_disk(&dir.join(machine.name.as_str()), agent, &files)?;
             add(&format!("{}.cpio", machine.name), disk);
         }
@@ -185,14 +186,21 @@ impl Drop for Files {
     }
 }
 
-fn agent_config(machine: &MachineDescription, layout: Layout) -> String {
+pub(super) fn agent_config(number: u8, machine: &MachineDescription, layout: Layout) -> String {
     let members: Vec<String> = (1..=3).map(|number| (layout.heartbeats)(number).to_string()).collect();
+    let disk = layout.local_disks.map(|_| {
+        let (initiator, secret) = (at::initiator(number), storage::chap_secret(number));
+        format!(
+            "[disk]\ninitiator = {initiator:?}\nchap_user = \"node-{number}\"\nchap_secret = {secret:?}\n"
+        )
+    });
     format!(
         "node = \"{}\"\nkey = \"{}\"\ninventory = false\n{}\
          [write_probe]\nfile = \"/run/written\"\nmode = \"age-of-file\"\n\
-         [[paths]]\nname = \"infra\"\nmembers = {members:?}\n",
+         [[paths]]\nname = \"infra\"\nmembers = {members:?}\n{}",
         machine.name,
         machine.agent_key.0,
-        (layout.agent_keys)()
+        (layout.agent_keys)(),
+        disk.unwrap_or_default()
     )
 }

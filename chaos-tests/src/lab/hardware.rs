@@ -5,7 +5,7 @@
 use super::fabric::{Card, Fabric};
 use super::guest::{self, Files, Guest};
 use super::storage::Storage;
-use super::{Layout, MACHINES, VLAN_TENANT, at};
+use super::{Layout, MACHINES, VLAN_TENANT, at, disks_setup};
 use crate::demo::process::Starter;
 use crate::demo::{DemoError, Home};
 use crate::rack::description::MachineDescription;
@@ -43,7 +43,7 @@ impl Hardware {
         let storage = Storage::start(&starter, &home.room("storage")?, &ha_storage, layout).await?;
         tell("four machines with their BMCs");
         let rack_dir = home.room("rack")?;
-        let description = describe(&rack_dir)?;
+        let description = describe(home.dir(), &rack_dir, layout)?;
         let machines = description.machines.clone();
         let binaries = Binaries { rack: home.program("rack"), agent: None };
         let rack = Rack::start(description, &rack_dir, binaries).await;
@@ -61,6 +61,9 @@ impl Hardware {
         let files =
             Files::serve(&self.guest, &self.machines, &agent, &disks, first_script, self.layout).await?;
         self.fabric.serve_dhcp(&self.starter, &self.guest.busybox(), &Files::url("start")).await?;
+        if let Some((generator, first)) = self.layout.local_disks.zip(self.machines.first()) {
+            disks_setup::install(home.dir(), generator, &agent, first)?;
+        }
         for (number, machine) in (1..=self.layout.instances).zip(&self.machines) {
             self.storage.give(number, number).await?;
             self.fabric.open(&Card::Tenant.port(number), VLAN_TENANT).await?;
@@ -71,7 +74,7 @@ impl Hardware {
 }
 
 /// Machines with BMCs of OpenIPMI's, all off.
-fn describe(dir: &Path) -> Result<Description, DemoError> {
+fn describe(lab: &Path, dir: &Path, layout: Layout) -> Result<Description, DemoError> {
     let policy = "quick".parse().map_err(DemoError::Name)?;
     let spec = RackSpec {
         machines: usize::from(MACHINES),
@@ -86,6 +89,7 @@ fn describe(dir: &Path) -> Result<Description, DemoError> {
         machine.bmc = at::bmc(number);
         machine.initiator = at::initiator(number);
         machine.emulator = guest::emulator(number);
+        machine.emulator.extend(layout.local_disks.iter().flat_map(|_| disks_setup::emulator(lab, number)));
         machine.serial = Some(at::serial(number));
     }
     // `ipmi_sim` finds the rack by its file.

@@ -35,6 +35,7 @@ const INSIDE: Layout = Layout {
     agent_keys: || "interval = \"1s\"\n".to_owned(),
     heartbeats: |number| SocketAddr::from((at::instance(number), 7301)),
     ask_every: Duration::from_secs(1),
+    local_disks: None,
 };
 /// An emulated member takes seconds for a handshake when the computer is busy.
 const EMULATED: Pace = Pace {

@@ -29,13 +29,14 @@ const END_MAX: Duration = Duration::from_secs(10);
 pub(super) const COUNTS_AFTER_MIN: u64 = 20;
 
 /// The members are processes of this computer, and tell the machines what to start.
-const OUTSIDE: Layout = Layout {
+pub(super) const OUTSIDE: Layout = Layout {
     instances: INSTANCES,
     volume_bytes: ledger::VOLUME_BYTES,
     agent_keys: || format!("epoch_file = \"/run/epoch\"\nboot_services = {:?}\n", documents::boot_services()),
     heartbeats: |number| SocketAddr::from((at::member_infra(number), 7300)),
     // Less than anything here takes.
     ask_every: Duration::from_millis(50),
+    local_disks: None,
 };
 
 /// A lab that is up. Dropping it kills everything that it started.
@@ -55,18 +56,29 @@ impl Lab {
     /// # Errors
     /// [`DemoError`] with what did not come, or did not start.
     pub async fn build(home: &Home, tell: &dyn Fn(&str)) -> Result<Lab, DemoError> {
-        let mut hardware = Hardware::build(home, OUTSIDE, tell).await?;
+        Lab::build_outside(home, OUTSIDE, tell).await
+    }
+
+    pub(super) async fn build_outside(
+        home: &Home,
+        layout: Layout,
+        tell: &dyn Fn(&str),
+    ) -> Result<Lab, DemoError> {
+        let mut hardware = Hardware::build(home, layout, tell).await?;
         tell("three members");
         let dir = home.room("members")?;
         let cluster = Cluster::start(home, &dir, &hardware.starter, seats(), Box::new(serve_boot)).await?;
         let members = Watched::new(cluster)?;
         let inventory =
-            documents::inventory(&hardware.machines, &hardware.storage.ca, &hardware.storage.token);
+            documents::inventory(&hardware.machines, &hardware.storage.ca, &hardware.storage.token, layout);
         introduce(&members, &home.dir().join("inventory.toml"), &inventory).await?;
-        tell("web-1 on node-1, web-2 on node-2: they start from the network");
+        tell(match layout.local_disks {
+            None => "web-1 on node-1, web-2 on node-2: they start from the network",
+            Some(_) => "web-1 on node-1: Debian is installed on its disk, and starts",
+        });
         let files = hardware.start_instances(home, first_script(&members).await?).await?;
         let lab = Lab::of(home, hardware, files, members);
-        for number in 1..=INSTANCES {
+        for number in 1..=layout.instances {
             lab.served(number, |_| true).await?;
         }
         lab.await_health().await?;

@@ -52,7 +52,11 @@ impl Lab {
 
     /// What stands on an instance's volume.
     pub(super) fn ledger(&self, instance: u8) -> Result<Vec<Entry>, DemoError> {
-        ledger::entries(&self.storage.read(instance)?)
+        let bytes = match self.layout.local_disks {
+            None => self.storage.read(instance)?,
+            Some(_) => self.storage.read_copy()?,
+        };
+        ledger::entries(&bytes)
             .map_err(|why| DemoError::Unexpected(format!("the volume of web-{instance}: {why}")))
     }
 

@@ -3,7 +3,7 @@
 //! Why it exists: a volume that a real initiator writes to, and that can be taken from it.
 //! What it never does: keep the volumes' contents anywhere but in its directory.
 
-use super::{Layout, MACHINES, at, ledger};
+use super::{Layout, MACHINES, at, disks_setup, ledger};
 use crate::demo::DemoError;
 use crate::demo::error::system;
 use crate::demo::process::{Around, Process, Starter, answer};
@@ -20,7 +20,7 @@ const START_MAX: Duration = Duration::from_secs(20);
 /// tgtd and `ha-storage`.
 pub(super) struct Storage {
     dir: PathBuf,
-    tgtd: Process,
+    pub(super) tgtd: Process,
     pub(super) daemon: Process,
     /// Who signed the daemon's certificate: itself.
     pub(super) ca: String,
@@ -48,7 +48,8 @@ impl Storage {
         }
         write_secret(&dir.join("token"), &token)?;
         let config = dir.join("ha-storage.toml");
-        write_secret(&config, &configuration(dir, layout.instances))?;
+        fs::create_dir_all(dir.join("made")).map_err(system("make the directory for new volumes"))?;
+        write_secret(&config, &configuration(dir, layout))?;
 
         let socket = dir.join("tgt");
         let environment = vec![("TGT_IPC_SOCKET".to_owned(), socket.to_string_lossy().into_owned())];
@@ -104,6 +105,16 @@ impl Storage {
         read.map(|_| bytes).map_err(system(format!("read {}", file.display())))
     }
 
+    /// The same of the copy of a local disk, which is the only volume that the members have asked for.
+    pub(super) fn read_copy(&self) -> Result<Vec<u8>, DemoError> {
+        let files = fs::read_dir(self.dir.join("made")).map_err(system("list the new volumes"))?;
+        let copy = files
+            .flatten()
+            .map(|file| file.path())
+            .find(|file| file.extension().is_some_and(|it| it == "img"));
+        disks_setup::read_ledger(&copy.ok_or_else(|| DemoError::Unexpected("no volume was made".to_owned()))?)
+    }
+
     pub(super) fn check(&mut self) -> Result<(), DemoError> {
         self.tgtd.check()?;
         self.daemon.check()
@@ -127,7 +138,7 @@ fn secret() -> String {
     crate::rack::hex(&rand::random::<[u8; 16]>())
 }
 
-fn configuration(dir: &Path, instances: u8) -> String {
+fn configuration(dir: &Path, layout: Layout) -> String {
     let at = dir.display();
     let mut text = format!(
         "listen = \"{}:{}\"\ncertificate = \"{at}/cert.pem\"\nkey = \"{at}/key.pem\"\n\
@@ -135,7 +146,15 @@ fn configuration(dir: &Path, instances: u8) -> String {
         at::STORAGE,
         at::HA_STORAGE
     );
-    for number in 1..=instances {
+    if layout.local_disks.is_some() {
+        text += &format!(
+            "snapshot_program = \"{}/lab/debian/snapshots\"\nsnapshot_in_use = true\nsnapshot_restores = true\n\
+             [new_volumes]\ndirectory = \"{at}/made\"\ntarget_prefix = \"iqn.2026-01.lab\"\nportal = \"{}:3260\"\n",
+            env!("CARGO_MANIFEST_DIR"),
+            at::STORAGE
+        );
+    }
+    for number in 1..=layout.instances {
         let (target, backing) = (at::target(number), volume_file(dir, number));
         text += &format!(
             "[[volume]]\nname = \"vol-{number}\"\ntarget = \"{target}\"\nbacking = \"{}\"\n",

@@ -392,11 +392,11 @@ async fn leader_dies(lab: &mut Lab, machine: u8, moment: &str) -> Result<(), Dem
     lab.members.leader_dies(leader, events, moment).await
 }
 
-fn stop(process: &Process) -> Result<(), DemoError> {
+pub(super) fn stop(process: &Process) -> Result<(), DemoError> {
     signal(process, Signal::SIGSTOP)
 }
 
-fn go_on(process: &Process) -> Result<(), DemoError> {
+pub(super) fn go_on(process: &Process) -> Result<(), DemoError> {
     signal(process, Signal::SIGCONT)
 }
 
