@@ -263,6 +263,12 @@ impl Client {
         Ok(Client { endpoints, patience, ..self.clone() })
     }
 
+    /// The same, for an answer that takes so much longer.
+    #[must_use]
+    pub fn waiting_longer(&self, by: Duration) -> Client {
+        Client { patience: self.patience + by, ..self.clone() }
+    }
+
     /// The secrets to redact, except tokens fetched from Keystone.
     pub fn secrets(&self) -> Vec<Zeroizing<String>> {
         match &self.identity {

@@ -8,7 +8,7 @@ use policies::Documents;
 use reqwest::Method;
 use std::process::ExitCode;
 use supervisor::api::answers::Described;
-use supervisor::api::{Applying, ProviderInventory, RemarkLine};
+use supervisor::api::{Applying, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
 
 impl Session {
     pub(crate) async fn openstack(&self, verb: OpenstackVerb) -> Done {
@@ -34,7 +34,9 @@ impl Session {
 
     async fn inventory(&self, provider: &str, spares: &str) -> Result<ProviderInventory, Failure> {
         let path = format!("/v1/providers/{}/inventory?spares={}", segment(provider), segment(spares));
-        Ok(self.client.get(&path).await?)
+        // Members that cannot answer at all fail this within the usual time.
+        self.client.get::<serde::de::IgnoredAny>("/v1/providers").await?;
+        Ok(self.client.waiting_longer(INVENTORY_TIME_MAX).get(&path).await?)
     }
 
     /// Describes what is new, and of what is other the objects that were named.

@@ -21,9 +21,10 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use utoipa::{IntoParams, ToSchema};
 
-/// Of the time for a request, the part in which the cloud is read, in tenths. The rest is for comparing (a thousand nodes take
-/// milliseconds) and for the answer; without it the caller would learn only that there was no answer in time.
-const READING_TENTHS: u64 = 9;
+pub(super) const ROUTE: &str = "/v1/providers/{name}/inventory";
+
+/// How long the cloud may take, beyond the time that any request has. Its lists come page by page, and a busy Ironic takes seconds for each.
+pub const INVENTORY_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// What is to be compared.
 #[derive(Clone, Debug, Deserialize, IntoParams)]
@@ -138,10 +139,9 @@ pub(super) async fn compare(
 }
 
 async fn census(state: &ApiState, name: &ProviderId) -> Result<Census, Problem> {
-    let limit = Duration::from_millis(state.config.api.request_time_max.0 / 10 * READING_TENTHS);
     let (answer, census) = oneshot::channel();
     let gone = || Problem::new(Code::NotYet, "this member is starting or stopping", "try again");
-    let question = Question::Census(name.clone(), Instant::now() + limit, answer);
+    let question = Question::Census(name.clone(), Instant::now() + INVENTORY_TIME_MAX, answer);
     state.ask.send(question).await.map_err(|_| gone())?;
     let census = census.await.map_err(|_| gone())?;
     census.map_err(|why| {

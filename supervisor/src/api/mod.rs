@@ -60,7 +60,7 @@ pub use documents::{Amending, DryRun};
 pub use enrol::{HeartbeatAddress, JoinCode, NewBmc, NewJoinCode};
 pub use fence_check::NodeCheck;
 pub use instance_power::{InstancePower, PowerOrder};
-pub use inventory::{DifferenceLine, FieldLine, How, ProviderInventory, RemarkLine};
+pub use inventory::{DifferenceLine, FieldLine, How, INVENTORY_TIME_MAX, ProviderInventory, RemarkLine};
 pub(crate) use join::reply_to_joins;
 pub use kept::Kept;
 pub use members::{NewMember, Transfer};
@@ -360,7 +360,10 @@ fn may(caller: Caller, request: &Request) -> Result<Caller, Problem> {
 /// Answers 503 when a request takes longer than `request_time_max`; a stream of events has none, for only the time to
 /// its first byte counts.
 async fn limit_time(State(state): State<ApiState>, request: Request, next: Next) -> Response {
-    let limit = Duration::from_millis(state.config.api.request_time_max.0);
+    let mut limit = Duration::from_millis(state.config.api.request_time_max.0);
+    if request.extensions().get::<MatchedPath>().is_some_and(|route| route.as_str() == inventory::ROUTE) {
+        limit += INVENTORY_TIME_MAX;
+    }
     let reads = request.method() == Method::GET;
     match tokio::time::timeout(limit, next.run(request)).await {
         Ok(response) => response,
