@@ -4,8 +4,13 @@
 //! ha-disk1, ha-disk2 ...     the partitions, which the system mounts
 //! ha-mirror                  RAID 1, or one half alone
 //! ha-mirror-local, -meta     the local disk      ha-mirror-volume, -meta    the volume
-//!                                                ha-mirror-path             multipath: lets I/O wait for a lost volume
+//!                                                ha-mirror-path             multipath: holds I/O that fails
+//!                                                ha-mirror-errors           makes every failure one that multipath holds
 //! ```
+//!
+//! The mirror must never see a write to the volume fail, or the kernel would go on alone without leave. Multipath holds only what looks
+//! like a lost path, and passes on a refusal such as "no space" or "write protected" (`blk_path_error` in linux/blk_types.h). A RAID 1 with
+//! a single half reports every failure as a plain I/O error (`call_bio_endio` in drivers/md/raid1.c), so one lies in between.
 
 use super::layout::{DATA, Disk, LABEL, Layout, METADATA};
 use super::{entries, run, text};
@@ -17,6 +22,7 @@ const MIRROR: &str = "ha-mirror";
 const LOCAL: &str = "ha-mirror-local";
 const VOLUME: &str = "ha-mirror-volume";
 const PATH: &str = "ha-mirror-path";
+const ERRORS: &str = "ha-mirror-errors";
 /// The kernel takes no more regions, and their bitmap fits before the label.
 const REGIONS_MAX: u64 = 1 << 21;
 
@@ -44,7 +50,7 @@ impl Table {
     /// `local` and `volume`: the ids of each half's metadata and data.
     fn text(self, sectors: u64, local: &str, volume: &str) -> String {
         let length = sectors - DATA;
-        let region = length.div_ceil(REGIONS_MAX).next_power_of_two().max(1024);
+        let region = region(length);
         let alone = |half: &str| format!("0 {length} linear {} 0", half.rsplit(' ').next().unwrap_or(half));
         let raid = |more: &str, volume: &str| {
             let count = 3 + more.split_whitespace().count();
@@ -59,6 +65,10 @@ impl Table {
             Table::ToLocal => raid("rebuild 0 write_mostly 1 ", volume),
         }
     }
+}
+
+fn region(sectors: u64) -> u64 {
+    sectors.div_ceil(REGIONS_MAX).next_power_of_two().max(1024)
 }
 
 /// What the kernel says of the two halves.
@@ -104,12 +114,7 @@ fn find(name: &str) -> Option<PathBuf> {
 fn set(name: &str, table: &str) -> io::Result<String> {
     if find(name).is_some() {
         dmsetup(&["load", name, "--table", table])?;
-        // What waits for a lost path must go on waiting for the new one; the mirror's writes must end before it changes.
-        dmsetup(if name == PATH {
-            &["suspend", "--nolockfs", "--noflush", PATH]
-        } else {
-            &["suspend", "--nolockfs", MIRROR]
-        })?;
+        dmsetup(&["suspend", "--nolockfs", name])?;
         dmsetup(&["resume", name])?;
     } else {
         dmsetup(&["create", name, "--table", table])?;
@@ -117,9 +122,13 @@ fn set(name: &str, table: &str) -> io::Result<String> {
     Disk(find(name).ok_or_else(|| io::Error::other(format!("{name} has vanished")))?).id()
 }
 
+/// Makes a device unless it exists, and gives its id.
+fn once(name: &str, table: &str) -> io::Result<String> {
+    find(name).map_or_else(|| set(name, table), |made| Disk(made).id())
+}
+
 fn linear(name: &str, sectors: u64, below: &str, start: u64) -> io::Result<String> {
-    find(name)
-        .map_or_else(|| set(name, &format!("0 {sectors} linear {below} {start}")), |made| Disk(made).id())
+    once(name, &format!("0 {sectors} linear {below} {start}"))
 }
 
 pub(super) struct Devices {
@@ -130,7 +139,6 @@ pub(super) struct Devices {
     volume: String,
     /// The volume's device, which is another after a new login.
     path: Option<String>,
-    waits: bool,
     /// The volume's half in sysfs.
     counters: Vec<PathBuf>,
 }
@@ -138,7 +146,7 @@ pub(super) struct Devices {
 impl Devices {
     pub(super) fn new(layout: Layout) -> Devices {
         let (local, volume) = Default::default();
-        Devices { layout, table: None, local, volume, path: None, waits: false, counters: vec![] }
+        Devices { layout, table: None, local, volume, path: None, counters: vec![] }
     }
 
     fn half(&self, name: &str, below: &str) -> io::Result<String> {
@@ -153,25 +161,23 @@ impl Devices {
 
     /// Also after the volume was lost: what waits for it goes on.
     pub(super) fn use_volume(&mut self, volume: &Disk) -> io::Result<()> {
-        let id = volume.id()?;
-        if self.path.as_ref() == Some(&id) {
-            return dmsetup(&["message", PATH, "0", "reinstate_path", &id]).map(drop);
-        }
-        let features = if self.waits { "1 queue_if_no_path" } else { "0" };
-        let path = set(
+        let (id, sectors) = (volume.id()?, self.layout.sectors);
+        let table = format!("0 {sectors} raid raid1 4 0 nosync region_size {} 2 - {id} - -", region(sectors));
+        let errors =
+            if self.path.as_ref() == Some(&id) { once(ERRORS, &table)? } else { set(ERRORS, &table)? };
+        let path = once(
             PATH,
-            &format!("0 {} multipath {features} 0 1 1 round-robin 0 1 1 {id} 1", self.layout.sectors),
+            &format!("0 {sectors} multipath 2 queue_mode bio 0 1 1 round-robin 0 1 1 {errors} 1"),
         )?;
         (self.volume, self.path) = (self.half(VOLUME, &path)?, Some(id));
         self.counters = [VOLUME, &format!("{VOLUME}-meta")].into_iter().filter_map(find).collect();
-        Ok(())
+        dmsetup(&["message", PATH, "0", "reinstate_path", &errors]).map(drop)
     }
 
-    fn wait_for_volume(&mut self, waits: bool) -> io::Result<()> {
+    fn wait_for_volume(&self, waits: bool) -> io::Result<()> {
         if self.path.is_some() {
             dmsetup(&["message", PATH, "0", if waits { "queue_if_no_path" } else { "fail_if_no_path" }])?;
         }
-        self.waits = waits;
         Ok(())
     }
 
