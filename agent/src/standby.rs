@@ -158,7 +158,7 @@ impl<T: FnMut(News) -> bool + Send + 'static> Standby<T> {
                 News::GoOn(booting)
             }
             // The volume is not this node's yet.
-            BootRole::Stands { prepares: Some(Booting { disk: Some(_), .. }), .. } => News::Said(told),
+            BootRole::Stands { prepares: Some(Booting { disk: true, .. }), .. } => News::Said(told),
             BootRole::Stands { prepares: Some(booting), .. } => {
                 self.prepare(&booting)?;
                 News::Said(format!("{told}: loaded"))
@@ -190,15 +190,15 @@ impl<T: FnMut(News) -> bool + Send + 'static> Standby<T> {
             return Ok(());
         }
         self.loaded = None;
-        if let Some(address) = &booting.disk {
+        if booting.disk {
             self.spare
-                .load(address)
+                .load()
                 .map_err(|source| Trouble::Load { name: booting.instance.to_string(), source })?;
             self.loaded = Some(booting.clone());
             return Ok(());
         }
         let name = &booting.name;
-        let Image::Linux { kernel, initrd, args } = &booting.image else {
+        let Some(Image::Linux { kernel, initrd, args }) = &booting.image else {
             return Err(Trouble::NoKernel { name: name.clone() });
         };
         let not_fetched = |source| Trouble::NotFetched { name: name.clone(), source };
@@ -303,9 +303,9 @@ pub(crate) mod tests {
             instance: "web".parse().unwrap(),
             epoch: vocabulary::Epoch(2),
             name: "san".to_owned(),
-            image: Image::San { uri: "iscsi:h:::1:iqn.t".to_owned() },
+            image: Some(Image::San { uri: "iscsi:h:::1:iqn.t".to_owned() }),
             initiator: None,
-            disk: None,
+            disk: false,
         };
         let role = serde_json::to_string(&BootRole::Boots(booting)).unwrap();
         let (leader, _asked) = member(vec![told(&role, "a")]);

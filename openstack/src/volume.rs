@@ -1,7 +1,7 @@
 //! Cinder: volumes, who has a right to them (attachments), and snapshots.
 //!
 //! Why it exists: only Cinder can ask its storage to take a right away, and it refuses a second attachment of a volume that only
-//! one may have. What it never does: keep storage's secrets (CHAP), or reset a volume's state in the database.
+//! one may have. What it never does: show storage's secrets (CHAP), or reset a volume's state in the database.
 
 use crate::baremetal::VolumeConnector;
 use crate::catalog::Service;
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use tokio::time::Instant;
-use vocabulary::Permit;
+use vocabulary::{Chap, Permit};
 
 /// From this API version on `force` is a word of the past (`SNAPSHOT_IN_USE` in cinder/api/microversions.py).
 const IN_USE_BY_ITSELF: Microversion = Microversion::new(3, 66);
@@ -37,6 +37,9 @@ pub struct Volume {
     /// Notes of whoever uses it; Ironic notes its nodes there.
     #[serde(default)]
     pub metadata: BTreeMap<String, String>,
+    /// ISO 8601 in UTC, so it sorts as text.
+    #[serde(default)]
+    pub created_at: String,
     /// `host@backend#pool`; shown to administrators only.
     #[serde(rename = "os-vol-host-attr:host")]
     host: Option<String>,
@@ -57,6 +60,8 @@ pub enum VolumeState {
     Attaching,
     InUse,
     Detaching,
+    Creating,
+    Reverting,
     Error,
     /// Any other, or a word that is newer than this program.
     #[serde(untagged)]
@@ -160,6 +165,12 @@ pub struct Snapshot {
     pub volume_id: VolumeId,
     pub name: Option<String>,
     pub status: SnapshotState,
+    /// The volume's size at the time, in GiB.
+    #[serde(default)]
+    pub size: u64,
+    /// ISO 8601 in UTC, so it sorts as text.
+    #[serde(default)]
+    pub created_at: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
@@ -172,6 +183,11 @@ pub enum SnapshotState {
     /// Any other, or a word that is newer than this program.
     #[serde(untagged)]
     Other(String),
+}
+
+#[derive(Deserialize)]
+struct OneVolume {
+    volume: Volume,
 }
 
 #[derive(Deserialize)]
@@ -194,12 +210,54 @@ impl<'a> Volumes<'a> {
     /// # Errors
     /// [`CallError`].
     pub async fn volume(&self, volume: &VolumeId, deadline: Instant) -> Result<Volume, CallError> {
-        #[derive(Deserialize)]
-        struct One {
-            volume: Volume,
-        }
         let ask = ask(Method::GET, &["volumes", volume.as_str()], format!("read volume {volume}"));
-        self.0.read(ask, deadline).await.map(|it: One| it.volume)
+        self.0.read(ask, deadline).await.map(|it: OneVolume| it.volume)
+    }
+
+    /// Reads our own project's volumes of this name.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn named(&self, name: &str, deadline: Instant) -> Result<Vec<Volume>, CallError> {
+        #[derive(Deserialize)]
+        struct List {
+            volumes: Vec<Volume>,
+        }
+        let ask = ask(Method::GET, &["volumes", "detail"], format!("look for volume {name}"));
+        self.0.read(ask.query("name", name), deadline).await.map(|it: List| it.volumes)
+    }
+
+    /// Asks for an empty volume of the project's default type. `Ok`: it is being made. Cinder makes two of one name: look before.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn create(
+        &self,
+        name: &str,
+        gib: u64,
+        (key, value): (&str, &str),
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<Volume, CallError> {
+        let body = json!({ "volume": { "name": name, "size": gib, "metadata": { key: value } } });
+        let ask = ask(Method::POST, &["volumes"], format!("create volume {name}")).body(body);
+        self.0.change_for(ask, permit, deadline).await.map(|it: OneVolume| it.volume)
+    }
+
+    /// Sets one key of a volume's metadata.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn note(
+        &self,
+        volume: &VolumeId,
+        (key, value): (&str, &str),
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), CallError> {
+        let doing = format!("set {key} of volume {volume}");
+        let ask = ask(Method::POST, &["volumes", volume.as_str(), "metadata"], doing);
+        self.0.change(ask.body(json!({ "metadata": { key: value } })), permit, deadline).await
     }
 
     // ---- attachments
@@ -236,6 +294,26 @@ impl<'a> Volumes<'a> {
         self.0.read(ask, deadline).await.map(|it: OneAttachment| it.attachment)
     }
 
+    /// Reads where an attachment leads, with the secret for it. `None` unless it is connected over iSCSI.
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn connection(
+        &self,
+        attachment: &AttachmentId,
+        deadline: Instant,
+    ) -> Result<Option<(IscsiTarget, Option<Chap>)>, CallError> {
+        let ask =
+            ask(Method::GET, &["attachments", attachment.as_str()], format!("read attachment {attachment}"));
+        // Untyped, or the error for a wrong type would quote the secret.
+        let answer: Value = self.0.read(ask, deadline).await?;
+        let Some(info) = answer.pointer("/attachment/connection_info") else { return Ok(None) };
+        let text = |key| Some(info.get(key)?.as_str()?.to_owned());
+        let chap =
+            text("auth_username").zip(text("auth_password")).map(|(user, secret)| Chap { user, secret });
+        Ok(IscsiTarget::deserialize(info).ok().map(|target| (target, chap)))
+    }
+
     /// Reserves a volume, and with a connector also connects it. `instance` is whose it is to be, a UUID: for Cinder a server of
     /// Nova, which then only a service may detach.
     ///
@@ -263,18 +341,18 @@ impl<'a> Volumes<'a> {
         made.await.map(|it: OneAttachment| it.attachment)
     }
 
-    /// Connects a reserved volume: storage gives the right, and the answer has the target.
+    /// Connects a reserved volume: storage gives the right to a [`Connector`] or [`Peer`], and the answer has the target.
     ///
     /// # Errors
     /// [`CallError`].
     pub async fn update_attachment(
         &self,
         attachment: &AttachmentId,
-        connector: &Connector,
+        connector: &(impl Serialize + Sync),
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<Attachment, CallError> {
-        let doing = format!("connect attachment {attachment} to {}", connector.host);
+        let doing = format!("connect attachment {attachment}");
         let ask = ask(Method::PUT, &["attachments", attachment.as_str()], doing);
         let made = self.0.change_for(
             ask.body(json!({ "attachment": { "connector": connector } })),
@@ -391,6 +469,23 @@ impl<'a> Volumes<'a> {
         };
         let body = json!({ "snapshot": wish });
         self.0.change_for(ask.body(body), permit, deadline).await.map(|it: OneSnapshot| it.snapshot)
+    }
+
+    /// Asks for a volume to go back to its newest snapshot. `Ok`: it is `reverting`. Refused unless it is `available`
+    /// (`revert_to_snapshot` in cinder/volume/api.py).
+    ///
+    /// # Errors
+    /// [`CallError`].
+    pub async fn revert(
+        &self,
+        to: &Snapshot,
+        permit: &dyn Permit,
+        deadline: Instant,
+    ) -> Result<(), CallError> {
+        let Snapshot { id, volume_id, .. } = to;
+        let doing = format!("revert volume {volume_id} to snapshot {id}");
+        let ask = ask(Method::POST, &["volumes", volume_id.as_str(), "action"], doing);
+        self.0.change(ask.body(json!({ "revert": { "snapshot_id": id } })), permit, deadline).await
     }
 
     /// Asks for a snapshot's end. `Ok`: it is being deleted.

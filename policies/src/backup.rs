@@ -10,7 +10,7 @@ use crate::command::Rejected;
 use crate::state::{Backup, ClusterState, Evacuation, InstanceRecord, Order};
 use serde_json::json;
 use vocabulary::words::*;
-use vocabulary::{Action, ProviderKind, SnapshotName, Volume};
+use vocabulary::{Action, SnapshotName, Volume};
 
 /// Backups that an instance's record keeps. Lower: the ends of the last ones are only in the history. Higher: a larger
 /// state, with up to 64 volumes for each.
@@ -35,7 +35,7 @@ impl ClusterState {
         let is_due = |(record, every): &(&InstanceRecord, Millis)| {
             last(record).is_none_or(|at| now.since(at) >= *every)
                 && record.backing_up().is_none()
-                && record.evacuate.as_ref().is_none_or(|order| order.restore.is_none())
+                && record.restoring().is_none()
                 && record.copy.as_ref().is_none_or(|copy| copy.is_consistent())
                 && self.plan_of_instance(&record.instance.name).or(self.plan_of_node(&record.node)).is_none()
         };
@@ -96,7 +96,7 @@ impl ClusterState {
             return Err(Rejected::BadValue { what, why });
         }
         // It could push out the backup that is to be restored.
-        if let Some(backup) = record.evacuate.as_ref().and_then(|order| order.restore) {
+        if let Some(backup) = record.restoring() {
             let why = format!("it is about to be restored from {backup}; wait for that, or cancel the order");
             return Err(Rejected::BadValue { what, why });
         }
@@ -146,15 +146,15 @@ impl ClusterState {
         let (what, node) = (instance_key(name), record.node.clone());
         self.no_plan_about(&node)?;
         let is_able = |volume: &&Volume| {
-            self.providers
-                .get(&volume.provider)
-                .is_some_and(|it| matches!(it.kind, ProviderKind::Iscsi { .. }))
+            self.providers.get(&volume.provider).is_some_and(|it| it.kind.manages_volumes())
         };
         let is_partial = |it: &Backup| it.id == backup && it.kept() < it.actions.len();
         let why = if let Some(Volume { provider, volume }) =
             record.instance.all_volumes().find(|it| !is_able(it))
         {
-            Some(format!("{provider} cannot restore {volume}: only providers of kind `iscsi` can"))
+            Some(format!(
+                "{provider} cannot restore {volume}: only providers of kind `iscsi` or `openstack` can"
+            ))
         } else if record.instance.all_volumes().next().is_none() {
             Some("it has no volumes to restore".to_owned())
         } else if record.backups.iter().any(is_partial) {

@@ -366,10 +366,7 @@ fn obstacle(state: &ClusterState, record: &InstanceRecord, from: &NodeRecord) ->
         return Some(Waiting::Maintenance { node, reason: order.reason.clone() });
     }
     let fencing = &state.policies.get(&record.policy)?.policy.fencing;
-    let isolable = !instance.volumes.is_empty()
-        || !from.node.ports.is_empty()
-        || state.loss_max(record).is_some()
-        || record.copy.is_some();
+    let isolable = !instance.volumes.is_empty() || !from.node.ports.is_empty() || state.protects_disk(record);
     if from.verdict == Verdict::Unknown {
         Some(Waiting::NeverHeard)
     } else if from.node.fencing.is_empty() && fencing.isolation_alone == After::Never {

@@ -135,26 +135,31 @@ impl ClusterState {
         Ok(true)
     }
 
-    /// A hot spare boots like any node, and its agent has to tell that it waits.
+    /// A hot spare boots like any node, and its agent has to tell that it waits. A cloud deploys the image only for a local disk.
     fn check_standby(&self, node: &Node) -> Result<(), Rejected> {
         let Some(Boot { provider, image }) = &node.standby else { return Ok(()) };
         let provider = self.providers.get(provider).ok_or_else(|| not_there("provider", provider))?;
         let served = provider.kind.boot_service().map(|(_, images)| images.get(image));
-        let why = match served {
-            None => format!("standby: provider {} must be of kind `boot`", provider.name),
-            Some(None) => format!("standby: provider {} has no image {image}", provider.name),
-            Some(Some(Image::San { .. })) => {
+        let why = match (&provider.kind, served) {
+            (ProviderKind::Openstack { deployments, .. }, _) if !deployments.contains_key(image) => {
+                format!("standby: provider {} has no deployment {image}", provider.name)
+            }
+            (ProviderKind::Boot { .. }, Some(None)) => {
+                format!("standby: provider {} has no image {image}", provider.name)
+            }
+            (_, Some(Some(Image::San { .. }))) => {
                 format!(
                     "standby: image {image} is a network disk; a hot spare runs from memory and needs a `linux` image"
                 )
             }
-            Some(Some(Image::Linux { .. })) if node.boot_macs.is_empty() => {
+            (ProviderKind::Boot { .. }, _) if node.boot_macs.is_empty() => {
                 "standby: set boot_macs, so that the boot service can identify the node".to_owned()
             }
-            Some(Some(Image::Linux { .. })) if node.agent_key.is_none() => {
-                "standby: set agent_key, so that the hot spare can send heartbeats".to_owned()
-            }
-            Some(Some(Image::Linux { .. })) => return Ok(()),
+            (ProviderKind::Boot { .. } | ProviderKind::Openstack { .. }, _) => match node.agent_key {
+                None => "standby: set agent_key, so that the spare can send heartbeats".to_owned(),
+                Some(_) => return Ok(()),
+            },
+            (_, _) => format!("standby: provider {} must be of kind `boot` or `openstack`", provider.name),
         };
         Err(Rejected::BadValue { what: format!("node/{}", node.name), why })
     }

@@ -13,8 +13,7 @@ use serde_json::json;
 use std::sync::Arc;
 use vocabulary::words::*;
 use vocabulary::{
-    Action, CopyStage, DiskAnswer, DiskOrders, DiskReport, DiskVolume, Mirror, ProviderKind, SnapshotName,
-    Volume,
+    Action, CopyStage, DiskAnswer, DiskOrders, DiskReport, DiskVolume, Mirror, SnapshotName, Volume,
 };
 
 /// Characters of an instance's name in its volume's, which has 36 at most.
@@ -34,6 +33,11 @@ impl ClusterState {
     /// How much of the local disk a failover may lose, if the policy protects it.
     pub fn loss_max(&self, record: &InstanceRecord) -> Option<Millis> {
         self.policies.get(&record.policy)?.policy.disks.loss_max
+    }
+
+    /// True also while a copy outlives the policy's key.
+    pub(crate) fn protects_disk(&self, record: &InstanceRecord) -> bool {
+        record.copy.is_some() || self.loss_max(record).is_some()
     }
 
     /// The `loss_max` of a copy that is renewed in rounds.
@@ -59,8 +63,13 @@ impl ClusterState {
             version: copy.map_or(LogIndex(0), |copy| copy.version),
             stage: copy.map_or(CopyStage::Apart, |copy| copy.stage),
             was_whole: copy.is_some_and(|copy| copy.was_whole),
-            address: record.instance.disk.as_ref().map(|disk| disk.address.clone()),
+            volume: record.instance.disk.as_ref().map(|disk| disk.volume.volume.clone()),
         })
+    }
+
+    /// The volume with the copy of the disk that this node runs.
+    pub fn disk_volume(&self, node: &NodeId) -> Option<&Volume> {
+        Some(&self.served_by(self.nodes.get(node)?)?.instance.disk.as_ref()?.volume)
     }
 
     fn served_by(&self, home: &NodeRecord) -> Option<&InstanceRecord> {
@@ -205,16 +214,17 @@ impl ClusterState {
         Some(Action::MakeVolume { node: home.node.name.clone(), provider, volume, size })
     }
 
-    /// From now on it moves with the instance like any other volume.
-    pub(crate) fn volume_made(&mut self, action: &Action, address: &str) {
+    /// From now on it moves with the instance like any other volume. `id`: a cloud chooses its own.
+    pub(crate) fn volume_made(&mut self, action: &Action, id: &str) {
         let home = self.nodes.get(action.node());
         let home = home.filter(|home| self.volume_maker(home).as_ref() == Some(action));
         let name = home.and_then(|home| self.served_by(home)).map(|record| record.instance.name.clone());
         if let Some(record) = name.and_then(|name| self.instances.get_mut(&name))
-            && let Some(DiskCopy { volume, size, .. }) = record.copy.as_deref().cloned()
+            && let (Some(copy), Ok(id)) = (&mut record.copy, id.parse())
         {
-            let address = address.to_owned();
-            Arc::make_mut(&mut record.instance).disk = Some(DiskVolume { volume, size, address });
+            copy.volume.volume = id;
+            let (volume, size) = (copy.volume.clone(), copy.size);
+            Arc::make_mut(&mut record.instance).disk = Some(DiskVolume { volume, size });
         }
     }
 
@@ -255,7 +265,7 @@ impl ClusterState {
         if let Some(plan) = self.plan_of_instance(&instance.name).filter(|plan| plan.phase == Phase::Moving) {
             return Ok(plan.decision.rollback.clone());
         }
-        if let Some(backup) = record.evacuate.as_ref().and_then(|order| order.restore) {
+        if let Some(backup) = record.restoring() {
             return Ok(Some(Rollback::Backup(backup)));
         }
         let from = self.nodes.get(&record.node);
@@ -284,23 +294,25 @@ impl ClusterState {
     /// Where the copy of the instance's disk is made.
     fn disk_provider(&self, record: &InstanceRecord) -> Result<&ProviderId, String> {
         let named = self.policies.get(&record.policy).and_then(|it| it.policy.disks.provider.as_ref());
-        let able = self.providers.values().filter(|it| matches!(it.kind, ProviderKind::Iscsi { .. }));
+        let able = self.providers.values().filter(|it| it.kind.manages_volumes());
         let mut able = able.map(|it| &it.name).filter(|name| named.is_none_or(|named| named == *name));
         match (able.next(), able.next(), named) {
             (Some(only), None, _) => Ok(only),
             (Some(_), Some(_), _) => {
                 Err("several providers could hold its copy; set disks.provider".to_owned())
             }
-            (None, _, Some(named)) => Err(format!("disks.provider {named} is no provider of kind `iscsi`")),
-            (None, _, None) => Err("its copy needs a provider of kind `iscsi`; add one".to_owned()),
+            (None, _, Some(named)) => {
+                Err(format!("disks.provider {named} is not a provider of kind `iscsi` or `openstack`"))
+            }
+            (None, _, None) => {
+                Err("its copy needs a provider of kind `iscsi` or `openstack`; add one".to_owned())
+            }
         }
     }
 
     /// Refuses to protect a local disk where that cannot work.
     pub(crate) fn check_disks(&self) -> Result<(), Rejected> {
-        let is_protected =
-            |record: &&InstanceRecord| record.copy.is_some() || self.loss_max(record).is_some();
-        for record in self.instances.values().filter(is_protected) {
+        for record in self.instances.values().filter(|record| self.protects_disk(record)) {
             let instance = &record.instance;
             let why = if instance.boot.is_some() {
                 Some("it has a `boot` source, so it does not start from that disk".to_owned())

@@ -235,7 +235,8 @@ impl<'a> Comparison<'a> {
             // Their order means something: the first is the one that it starts from.
             volumes: theirs.volumes.iter().chain(others).cloned().collect(),
             tenant: theirs.tenant.clone().or_else(|| ours.tenant.clone()),
-            boot: theirs.boot.clone().or_else(|| ours.boot.clone()),
+            // With a local disk, what the cloud has deployed only starts the copy.
+            boot: theirs.boot.clone().filter(|_| ours.disk.is_none()).or_else(|| ours.boot.clone()),
             ..(**ours).clone()
         };
         let vifs = |networks: &[Network]| {

@@ -65,8 +65,7 @@ pub(crate) fn of_refusal(state: &ClusterState, record: &NodeRecord, why: &Waitin
         Mode::Approval => record.approved.is_some(),
     };
     let in_flight_max = brakes.fences_in_flight_max;
-    let has_disk =
-        state.instance_on(node).is_some_and(|it| it.copy.is_some() || state.loss_max(it).is_some());
+    let has_disk = state.instance_on(node).is_some_and(|it| state.protects_disk(it));
     let gates = [
         (Name::Armed, Some(state.armed.armed), None),
         (Name::Maintenance, Some(record.maintenance.is_none()), None),

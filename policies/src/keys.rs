@@ -295,7 +295,7 @@ pub const KEYS: &[Key] = &[
     optional(
         "disks.provider",
         Kind::Word,
-        "provider for new copies of disks; unset: the only one of kind `iscsi`",
+        "provider for new copies of disks; unset: the only one of kind `iscsi` or `openstack`",
     ),
 ];
 

@@ -169,9 +169,8 @@ impl ClusterState {
                 }
             }
         }
-        if let (Action::MakeVolume { .. }, Outcome::Done(Seen::ReadBack(address))) = (&ended.action, outcome)
-        {
-            self.volume_made(&ended.action, address);
+        if let (Action::MakeVolume { .. }, Outcome::Done(Seen::ReadBack(id))) = (&ended.action, outcome) {
+            self.volume_made(&ended.action, id);
         }
         if let Action::Clean { node, .. } = &ended.action { self.cleaning_ended(story, node) } else { Ok(()) }
     }

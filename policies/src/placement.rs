@@ -200,7 +200,7 @@ fn keeps_mac(instance: &Instance, spares: &Spares, spare: &Candidate) -> Option<
 
 /// True if a cloud deploys the instance, whatever the spare's power is before.
 fn deploys(instance: &Instance, spare: &Candidate) -> bool {
-    let provider = instance.boot.as_ref().and_then(|boot| spare.providers.get(&boot.provider));
+    let provider = instance.boot_on(&spare.record.node).and_then(|boot| spare.providers.get(&boot.provider));
     provider.is_some_and(|provider| matches!(provider.kind, ProviderKind::Openstack { .. }))
 }
 
@@ -221,7 +221,7 @@ fn is_free(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
 
 fn initiator(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
     let node = &spare.record.node;
-    let cloud = instance.boot.iter().filter(|_| deploys(instance, spare)).map(|boot| &boot.provider);
+    let cloud = instance.boot_on(node).filter(|_| deploys(instance, spare)).map(|boot| &boot.provider);
     let providers = instance.all_volumes().map(|volume| &volume.provider).chain(cloud);
     let strangers = providers.map(|name| spare.providers.get(name));
     let mut strangers = strangers.filter(|provider| match provider {

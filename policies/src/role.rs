@@ -89,7 +89,11 @@ impl ClusterState {
 
     fn boots(&self, instance: &Instance, epoch: Epoch, node: &Node) -> BootRole {
         let instance_name = &instance.name;
-        let filled = |boot| Some((boot, self.filled(boot, Some((instance_name, epoch)), node)?));
+        let disk = instance.disk.is_some();
+        let filled = |boot| match self.filled(boot, Some((instance_name, epoch)), node) {
+            Some(image) => Some((boot, image.map(Some))),
+            None => disk.then_some((boot, Ok(None))),
+        };
         match instance.boot_on(node).and_then(filled) {
             None => BootRole::Local { why: format!("{instance_name} does not boot from this service") },
             Some((Boot { image: name, .. }, Ok(image))) => BootRole::Boots(Booting {
@@ -98,7 +102,7 @@ impl ClusterState {
                 name: name.clone(),
                 image,
                 initiator: node.initiator.clone(),
-                disk: instance.disk.as_ref().map(|disk| disk.address.clone()),
+                disk,
             }),
             Some((Boot { image: name, .. }, Err(why))) => {
                 BootRole::Waits { why: format!("image {name} of {instance_name}: {why}") }
@@ -177,7 +181,7 @@ pub(crate) mod tests {
         Arc::make_mut(&mut state.nodes.get_mut(&s1).unwrap().node).initiator = Some("iqn.s1".to_owned());
         let image = Image::San { uri: "iscsi:h:::1:iqn.s1".to_owned() };
         assert!(
-            matches!(state.boot_role(&s1, Some(Epoch(2))), BootRole::Boots(booting) if booting.image == image)
+            matches!(state.boot_role(&s1, Some(Epoch(2))), BootRole::Boots(booting) if booting.image == Some(image))
         );
         let told = state.boot_role(&s1, Some(Epoch(1))).to_string();
         assert_eq!(told, "must not run: web is in epoch e2, no longer in e1");

@@ -409,6 +409,11 @@ impl InstanceRecord {
     pub(crate) fn lacks_disk_volume(&self) -> bool {
         self.copy.is_some() && self.instance.disk.is_none()
     }
+
+    /// The backup that an operator has ordered it to go back to.
+    pub(crate) fn restoring(&self) -> Option<BackupId> {
+        self.evacuate.as_ref()?.restore
+    }
 }
 
 /// The copy of an instance's local disk (`disk_copy.rs`).

@@ -306,7 +306,7 @@ fn wanted(wish: &Wish) -> Result<Wanted<'_>, ProviderError> {
             Wanted::Backup { volume, name: *name, keep: *keep }
         }
         Wish::PortClosed { port, holder: _ } => Wanted::PortClosed { port },
-        Wish::Made { .. } | Wish::Restored { .. } => return Err(crate::storage_hosts_only(wish)),
+        Wish::Made { .. } | Wish::Restored { .. } => return Err(crate::storage_only(wish)),
         Wish::VifAttached { .. } | Wish::Claimed { .. } | Wish::Cleaned { .. } => {
             return Err(crate::clouds_only(wish));
         }

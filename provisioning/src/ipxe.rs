@@ -32,12 +32,14 @@ pub fn start(members: &[HttpUrl]) -> String {
 pub fn script(role: &BootRole) -> String {
     let mut lines = vec!["#!ipxe".to_owned(), format!("echo {role}")];
     match role {
-        BootRole::Boots(Booting { image, initiator, .. }) => {
+        BootRole::Boots(Booting { image: Some(image), initiator, .. }) => {
             lines.extend(initiator.iter().map(|initiator| format!("set initiator-iqn {initiator}")));
             lines.extend(boot(image));
         }
         BootRole::Stands { image, .. } => lines.extend(boot(image)),
-        BootRole::Local { .. } => lines.push("set ha-local 1".to_owned()),
+        BootRole::Boots(Booting { image: None, .. }) | BootRole::Local { .. } => {
+            lines.push("set ha-local 1".to_owned());
+        }
         BootRole::Waits { .. } => lines.push(format!("sleep {WAIT}")),
         // Time to read why. Not every iPXE can switch off.
         BootRole::Halts { .. } => lines.extend([format!("sleep {WAIT}"), "poweroff ||".to_owned()]),
@@ -89,9 +91,9 @@ goto ask
                 instance: "web".parse().unwrap(),
                 epoch: Epoch(2),
                 name: "debian".to_owned(),
-                image,
+                image: Some(image),
                 initiator: initiator.map(str::to_owned),
-                disk: None,
+                disk: false,
             })
         };
         let standby =

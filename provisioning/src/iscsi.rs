@@ -13,7 +13,7 @@ use rustls::pki_types::pem::PemObject;
 use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{Check, Finding, LogIndex, Permit};
+use vocabulary::{Check, Finding, LogIndex, Permit, VolumeId, VolumeLogin};
 
 /// Longest time for a connection with its handshake. A storage host in the same hall takes milliseconds; longer ones leave a
 /// failover no time for a second try.
@@ -41,6 +41,14 @@ impl Iscsi {
         let http = rack::client(roots, CONNECT_MAX, rack::REQUEST_MAX)
             .map_err(|error| unusable(vocabulary::causes(error.as_ref())))?;
         Rack::over(http, base, token).map(Iscsi).map_err(unusable)
+    }
+
+    pub(crate) async fn login(
+        &self,
+        volume: &VolumeId,
+        deadline: Instant,
+    ) -> Result<VolumeLogin, ProviderError> {
+        Ok(VolumeLogin { address: self.0.address(volume, deadline).await?, chap: None })
     }
 
     pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {

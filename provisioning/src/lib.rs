@@ -31,7 +31,9 @@ use std::future::Future;
 use std::path::Path;
 use std::time::Duration;
 use tokio::time::Instant;
-use vocabulary::{Check, Doubt, Finding, LogIndex, Millis, Outcome, Permit, ProviderKind, Refusal};
+use vocabulary::{
+    Check, Doubt, Finding, LogIndex, Millis, Outcome, Permit, ProviderKind, Refusal, VolumeId, VolumeLogin,
+};
 
 /// Who asks, as back ends must know us.
 #[derive(Clone, Copy, Debug)]
@@ -263,6 +265,27 @@ impl Backend {
             }
         }
     }
+
+    /// How the holder logs in to the copy of its local disk. Changes nothing.
+    ///
+    /// # Errors
+    /// [`ProviderError`] if the storage does not say.
+    pub async fn login(
+        &self,
+        volume: &VolumeId,
+        holder: &str,
+        deadline: Instant,
+    ) -> Result<VolumeLogin, ProviderError> {
+        match self {
+            Backend::Iscsi(iscsi) => iscsi.login(volume, deadline).await,
+            Backend::Openstack(cloud) => cloud.login(volume.as_str(), holder, deadline).await,
+            Backend::Rack(_)
+            | Backend::Ovsdb(_)
+            | Backend::Boot(_)
+            | Backend::Exec(_)
+            | Backend::Agent(_) => Err(storage_only(format_args!("give the address of {volume}"))),
+        }
+    }
 }
 
 impl Provider for Backend {
@@ -337,7 +360,7 @@ impl Provider for Backend {
             Backend::Boot(boot) => boot.act(wish),
             Backend::Exec(exec) => exec.act(wish, token, permit, deadline).await,
             Backend::Iscsi(iscsi) => iscsi.act(wish, token, permit, deadline).await,
-            Backend::Openstack(cloud) => cloud.act(wish, permit, deadline).await,
+            Backend::Openstack(cloud) => cloud.act(wish, token, permit, deadline).await,
         }
     }
 }
@@ -352,8 +375,8 @@ fn clouds_only(wish: &Wish) -> ProviderError {
     ProviderError::Configuration(format!("only a cloud can {wish}"))
 }
 
-fn storage_hosts_only(wish: &Wish) -> ProviderError {
-    ProviderError::Configuration(format!("only a provider of kind `iscsi` can {wish}"))
+fn storage_only(wish: impl std::fmt::Display) -> ProviderError {
+    ProviderError::Configuration(format!("only a provider of kind `iscsi` or `openstack` can {wish}"))
 }
 
 /// Time since `start` in our unit.

@@ -19,13 +19,16 @@ use std::str::FromStr;
 use std::time::Duration;
 use tokio::time::Instant;
 use vocabulary::{
-    Check, CloudTrust, Deployment, Epoch, Finding, InstanceId, NodeId, Permit, Refusal, SnapshotName,
+    Check, CloudTrust, Deployment, Epoch, Finding, InstanceId, LogIndex, NodeId, Permit, Refusal,
+    SnapshotName,
 };
 
 mod claim;
 mod clean;
+mod disk_copy;
 mod network_data;
 mod ports;
+mod revert;
 mod volumes;
 
 pub(crate) use claim::Claimant;
@@ -90,7 +93,8 @@ impl Openstack {
             }
             Wish::Claimed { holder, .. } => self.is_claimed(holder, deadline).await,
             Wish::Cleaned { holder } => self.is_clean(holder, deadline).await,
-            Wish::Made { .. } | Wish::Restored { .. } => Err(crate::storage_hosts_only(wish)),
+            Wish::Made { volume, holder, .. } => self.is_made(volume.as_str(), holder, deadline).await,
+            Wish::Restored { volume, name } => self.is_reverted(wish, volume.as_str(), *name, deadline).await,
             Wish::PortOpen { .. } => Err(unable(wish)),
         }
     }
@@ -98,6 +102,7 @@ impl Openstack {
     pub(crate) async fn act(
         &self,
         wish: &Wish,
+        token: LogIndex,
         permit: &dyn Permit,
         deadline: Instant,
     ) -> Result<(), ProviderError> {
@@ -122,7 +127,12 @@ impl Openstack {
             }
             Wish::Claimed { node, holder } => self.claim(wish, (node, holder), permit, deadline).await,
             Wish::Cleaned { holder } => self.clean(wish, holder, permit, deadline).await,
-            Wish::Made { .. } | Wish::Restored { .. } => Err(crate::storage_hosts_only(wish)),
+            Wish::Made { volume, size, holder } => {
+                self.make(wish, (volume.as_str(), *size), holder, permit, deadline).await
+            }
+            Wish::Restored { volume, name } => {
+                self.revert(wish, volume.as_str(), (*name, token), permit, deadline).await
+            }
             Wish::PortOpen { .. } => Err(unable(wish)),
         }
     }
@@ -251,10 +261,8 @@ impl Openstack {
                 Some(Snapshot { status: SnapshotState::Available, .. }) => return Ok(Some(known)),
                 Some(Snapshot { status: SnapshotState::Error, id, .. }) => {
                     self.cloud.volumes().delete_snapshot(id, permit, deadline).await?;
-                    let why = Refusal::DeviceRefused(
-                        "Cinder could not create the snapshot (status error); check Cinder's log".to_owned(),
-                    );
-                    return Err(ProviderError::Refused { doing: wish.to_string(), why });
+                    let why = "Cinder could not create the snapshot (status error); check Cinder's log";
+                    return Err(refused(wish, why.to_owned()));
                 }
                 Some(_) | None => {}
             }
@@ -297,10 +305,7 @@ impl Openstack {
             ProvisionState::Deploying | ProvisionState::DeployWait | ProvisionState::Active if is_ours => {
                 return Ok(());
             }
-            _ => {
-                let why = Refusal::DeviceRefused(format!("it is {}", told(node)));
-                return Err(ProviderError::Refused { doing: wish.to_string(), why });
-            }
+            _ => return Err(refused(wish, format!("it is {}", told(node)))),
         }
         let network_data = self.network_data(&node.uuid, deadline).await.map_err(unsent(wish))?;
         let baremetal = self.cloud.baremetal();
@@ -386,6 +391,10 @@ fn isolated(reading: String, doubt: Option<String>) -> State {
 /// A name that becomes part of a path.
 fn id<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, ProviderError> {
     text.parse().map_err(|error: T::Err| ProviderError::Configuration(error.to_string()))
+}
+
+fn refused(wish: &Wish, why: String) -> ProviderError {
+    ProviderError::Refused { doing: wish.to_string(), why: Refusal::DeviceRefused(why) }
 }
 
 /// For a reading that failed before any change was sent: there is no result to wait for.

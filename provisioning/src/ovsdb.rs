@@ -276,7 +276,7 @@ impl Ovsdb {
             Wish::PortOpen { port, vlan, tagged, mac: _ } => {
                 Ok((port, Setting { tag: *vlan, trunks: tagged.clone(), protected: false }))
             }
-            Wish::Made { .. } | Wish::Restored { .. } => Err(crate::storage_hosts_only(wish)),
+            Wish::Made { .. } | Wish::Restored { .. } => Err(crate::storage_only(wish)),
             Wish::VifAttached { .. } | Wish::Claimed { .. } | Wish::Cleaned { .. } => {
                 Err(crate::clouds_only(wish))
             }

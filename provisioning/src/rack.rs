@@ -12,7 +12,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
-use vocabulary::{Bytes, Check, Epoch, Finding, InstanceId, LogIndex, Permit, Refusal, SnapshotName, vlans};
+use vocabulary::{
+    Bytes, Check, Epoch, Finding, InstanceId, LogIndex, Permit, Refusal, SnapshotName, VolumeId, vlans,
+};
 use zeroize::Zeroizing;
 
 /// Longest time for a connection. Loopback connects in microseconds; what takes this long is not there.
@@ -238,6 +240,18 @@ impl Rack {
         Ok(Rack { base, token: Arc::new(Zeroizing::new(token.to_owned())), http })
     }
 
+    /// Where nodes reach a volume that was made for a member.
+    pub(crate) async fn address(
+        &self,
+        volume: &VolumeId,
+        deadline: Instant,
+    ) -> Result<String, ProviderError> {
+        let doing = format!("look up the address of {volume}");
+        let state: VolumeState = self.read(&doing, ["volumes", volume.as_str()], deadline).await?;
+        let why = "it is not in the directory of [new_volumes]".to_owned();
+        state.address.ok_or(ProviderError::Refused { doing, why: Refusal::DeviceRefused(why) })
+    }
+
     pub(crate) async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
         let doing = format!("check progress of \"{wish}\"");
         let path = place(wish);
@@ -256,9 +270,10 @@ impl Rack {
             }
             Wish::Made { volume, holder, .. } => {
                 let found = self.find::<VolumeState>(&doing, ["volumes", volume.as_str()], deadline).await?;
-                let made =
-                    found.ok().filter(|state| is_attached(state, holder)).and_then(|state| state.address);
-                Ok(State::new(made.is_some(), made.unwrap_or_else(|| "not created".to_owned())))
+                Ok(match found.is_ok_and(|state| is_attached(&state, holder) && state.address.is_some()) {
+                    true => State::new(true, volume.to_string()),
+                    false => State::new(false, "not created".to_owned()),
+                })
             }
             Wish::Restored { name, .. } => match self.read(&doing, path, deadline).await? {
                 RestoreState { restored, .. } if restored == Some(*name) => {

@@ -35,7 +35,7 @@ pub enum Wish {
         /// How many of our snapshots of that kind the volume has at most once it was made.
         keep: u32,
     },
-    /// The volume exists and is the holder's alone. The reading is its address.
+    /// The volume exists and is the holder's alone. The reading is its id, which a cloud chooses itself.
     Made { volume: VolumeId, size: Bytes, holder: String },
     /// The volume is as in this snapshot, and nobody has had it since. Looking is refused if that cannot be done.
     Restored { volume: VolumeId, name: SnapshotName },

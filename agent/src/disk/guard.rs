@@ -26,6 +26,10 @@ const STEADY: Duration = Duration::from_secs(10);
 const BUSY: Duration = Duration::from_secs(2);
 /// How long a restart waits for the volume before it asks to go on alone.
 const VOLUME_WAIT: Duration = Duration::from_secs(10);
+/// Between two questions how to log in, while that fails. Each costs the leader some calls to the storage.
+const LOGIN_AGAIN: Duration = Duration::from_secs(5);
+/// After a stall, before the volume is tried again. Each try that fails pauses the writes.
+const REJOIN_AFTER: Duration = Duration::from_secs(10);
 /// Filling at full speed doubles the time to service. So it is slow until the write probe moves, or for so long.
 const SLOW_FILL_MAX: Duration = Duration::from_secs(120);
 const SPEED_LIMIT: &str = "/proc/sys/dev/raid/speed_limit_max";
@@ -35,6 +39,7 @@ const BOOT_FILES_EVERY: Duration = Duration::from_secs(30);
 pub struct Guard {
     leader: Leader,
     initiator: Initiator,
+    login_asked: Option<Instant>,
     log: Log,
     node: NodeId,
     orders: DiskOrders,
@@ -47,6 +52,8 @@ pub struct Guard {
     progress: (u64, Instant),
     /// Requests waited for the volume at the last look.
     was_busy: bool,
+    /// When the volume last failed, until it takes a write again.
+    failed: Option<Instant>,
     /// The speed limit to put back, and since when it is lowered.
     slowed: Option<(String, Instant)>,
     shared: Arc<Mutex<Shared>>,
@@ -72,6 +79,7 @@ impl Guard {
         let mut guard = Guard {
             leader,
             initiator: Initiator::configure(&settled.disk)?,
+            login_asked: None,
             log,
             node: config.node.clone(),
             orders,
@@ -81,6 +89,7 @@ impl Guard {
             health: None,
             progress: (0, Instant::now()),
             was_busy: false,
+            failed: None,
             slowed: None,
             shared: Arc::new(Mutex::new(Shared { address: None, unbootable })),
         };
@@ -137,7 +146,11 @@ impl Guard {
             Start::Fill => self.prepare_to_fill()?,
         };
         self.local.iter().try_for_each(|disk| self.devices.use_local(disk))?;
-        self.devices.switch(table).map(|()| None)
+        self.devices.switch(table)?;
+        if table == Table::Both && Devices::health().is_ok_and(|health| health == Health::VolumeFailed) {
+            Devices::freeze()?;
+        }
+        Ok(None)
     }
 
     fn prepare_to_fill(&mut self) -> io::Result<Table> {
@@ -172,14 +185,30 @@ impl Guard {
     }
 
     fn volume(&mut self) -> io::Result<Option<Disk>> {
-        self.orders.address.as_ref().map_or(Ok(None), |address| self.initiator.reach(address))
+        let has_failed = self.initiator.address.is_none() || self.initiator.refusal.is_some();
+        let is_due = self.login_asked.is_none_or(|at| at.elapsed() >= LOGIN_AGAIN);
+        // It may take seconds, so never while writes could be waiting for leave.
+        if self.orders.volume.is_some() && has_failed && is_due && !self.is_attached() {
+            if let Err(error) = self.leader.login().and_then(|login| self.initiator.aim(login)) {
+                self.initiator.refusal = Some(error.to_string());
+            }
+            self.login_asked = Some(Instant::now());
+            self.shared
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .address
+                .clone_from(&self.initiator.address);
+        }
+        self.initiator.reach()
     }
 
     fn wait_for_volume(&mut self) -> io::Result<Option<Disk>> {
-        let began = Instant::now();
+        let mut began = None;
         loop {
             match self.volume()? {
-                None if began.elapsed() < VOLUME_WAIT => thread::sleep(LOOK_EVERY / 5),
+                None if began.get_or_insert_with(Instant::now).elapsed() < VOLUME_WAIT => {
+                    thread::sleep(LOOK_EVERY / 5);
+                }
                 volume => return Ok(volume),
             }
         }
@@ -225,11 +254,6 @@ impl Guard {
     fn tell(&mut self, report: &DiskReport) {
         match self.leader.ask(Some(report)) {
             Ok(DiskAnswer::Runs(orders)) if orders.epoch == self.orders.epoch => {
-                self.shared
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .address
-                    .clone_from(&orders.address);
                 self.orders = orders;
                 report.trouble.iter().for_each(|why| self.log.say(why));
             }
@@ -268,14 +292,15 @@ impl Guard {
         }
         let (mirror, trouble) = match (&volume, self.is_attached()) {
             (_, true) => self.look(volume.as_ref(), watched)?,
-            (Some(_), false) => (Mirror::Ready, None),
+            (Some(volume), false) => self.readiness(volume),
             (None, false) => {
-                (Mirror::Detached, self.orders.address.as_ref().map(|_| self.initiator.why_not()))
+                (Mirror::Detached, self.orders.volume.as_ref().map(|_| self.initiator.why_not()))
             }
         };
         match (rules::next_move(self.orders.stage, mirror), volume) {
             (Some(Move::Detach), _) => {
                 excuse(watched, true);
+                self.failed = (mirror == Mirror::Stalled).then(Instant::now);
                 self.devices.switch(if self.content == Content::Own {
                     Table::Local
                 } else {
@@ -291,6 +316,20 @@ impl Guard {
         }
         (self.health, self.progress.1) = (None, Instant::now());
         Ok(None)
+    }
+
+    /// Catching up destroys the state that the volume has, so it does not begin on one that still refuses writes.
+    fn readiness(&mut self, volume: &Disk) -> (Mirror, Option<String>) {
+        if self.failed.is_some_and(|at| at.elapsed() >= REJOIN_AFTER) {
+            self.failed =
+                volume.try_writing().map_err(|error| self.log.say(error)).is_err().then(Instant::now);
+        }
+        match self.failed {
+            None => (Mirror::Ready, None),
+            Some(_) => {
+                (Mirror::Detached, Some("the volume does not take writes; check the storage".to_owned()))
+            }
+        }
     }
 
     fn attach(&mut self, volume: &Disk) -> io::Result<()> {
@@ -341,7 +380,7 @@ impl Guard {
                 (Mirror::Filling { percent }, is_lost.then(|| needs_volume("the disk is not filled yet")))
             }
             (_, Content::Filling) => (Mirror::Filling { percent: 0 }, None),
-            // The storage refused a write, which multipath passes on, and the kernel has gone on alone.
+            // It failed while the table was being switched, when nothing waits for it.
             (Health::VolumeFailed, _) => {
                 excuse(watched, true);
                 Devices::freeze().map(|()| (Mirror::Stalled, None))?

@@ -1,12 +1,13 @@
 //! The session with the copy's volume, by an `iscsid` of our own: the system's would stand still with the system's disk.
 
 use super::layout::Disk;
-use super::settings::DiskConfig;
+use super::settings::{DiskConfig, is_word};
 use super::{entries, failed, put, run, text};
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use vocabulary::{Chap, VolumeLogin};
 
 /// A lost volume fails its requests after about 4 s; the mirror's multipath device then holds them.
 const TIMES: &str = "\
@@ -30,7 +31,7 @@ fn parts(address: &str) -> io::Result<(&str, &str, u16)> {
         let (target, lun) = rest.split_once('/')?;
         portal.parse::<std::net::SocketAddr>().ok()?;
         let is_name = target.starts_with(|c: char| c.is_ascii_lowercase())
-            && target.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:".contains(&byte));
+            && target.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:_".contains(&byte));
         Some((portal, target, lun.parse().ok()?)).filter(|_| is_name)
     };
     read().ok_or_else(|| io::Error::other(format!("{address:?} is not the address of an iSCSI volume")))
@@ -59,10 +60,25 @@ pub(super) fn device(address: &str) -> Option<Disk> {
         .then_some(disk)
 }
 
+/// `iscsid.conf`.
+fn settings(chap: Option<&Chap>) -> io::Result<String> {
+    let key = "node.session.auth";
+    match chap {
+        None => Ok(TIMES.to_owned()),
+        Some(Chap { user, secret }) if is_word(user) && is_word(secret) => Ok(format!(
+            "{TIMES}{key}.authmethod = CHAP\n{key}.username = {user}\n{key}.password = {secret}\n"
+        )),
+        Some(_) => Err(io::Error::other("the volume's CHAP name or secret has spaces or control characters")),
+    }
+}
+
 /// Keeps the daemon running, and logs in whenever there is no session.
 pub(super) struct Initiator {
     daemon: Option<Child>,
     login: Option<Child>,
+    /// From the node's configuration.
+    chap: Option<Chap>,
+    pub(super) address: Option<String>,
     /// Why the last login failed.
     pub(super) refusal: Option<String>,
 }
@@ -70,22 +86,28 @@ pub(super) struct Initiator {
 impl Initiator {
     /// Overwrites open-iscsi's configuration: only for a root directory in memory.
     pub(super) fn configure(config: &DiskConfig) -> io::Result<Initiator> {
-        let chap = config.chap_user.as_ref().zip(config.chap_secret()?).map(|(user, secret)| {
-            let key = "node.session.auth";
-            format!("{key}.authmethod = CHAP\n{key}.username = {user}\n{key}.password = {secret}\n")
-        });
-        put("/etc/iscsi/iscsid.conf", format!("{TIMES}{}", chap.unwrap_or_default()))?;
+        let chap =
+            config.chap_user.clone().zip(config.chap_secret()?).map(|(user, secret)| Chap { user, secret });
         put("/etc/iscsi/initiatorname.iscsi", format!("InitiatorName={}\n", config.initiator))?;
         // iscsid obeys only a caller whose name is root.
         if !std::fs::exists("/etc/passwd")? {
             put("/etc/passwd", "root:x:0:0::/:/bin/sh\n")?;
         }
         ["/run/lock/iscsi", "/var/lib/iscsi"].into_iter().try_for_each(std::fs::create_dir_all)?;
-        Ok(Initiator { daemon: None, login: None, refusal: None })
+        Ok(Initiator { daemon: None, login: None, chap, address: None, refusal: None })
+    }
+
+    /// Where the next login goes.
+    pub(super) fn aim(&mut self, VolumeLogin { address, chap }: VolumeLogin) -> io::Result<()> {
+        parts(&address)?;
+        put("/etc/iscsi/iscsid.conf", settings(chap.as_ref().or(self.chap.as_ref()))?)?;
+        (self.address, self.refusal) = (Some(address), None);
+        Ok(())
     }
 
     /// The volume, if it answers. Never waits for the storage.
-    pub(super) fn reach(&mut self, address: &str) -> io::Result<Option<Disk>> {
+    pub(super) fn reach(&mut self) -> io::Result<Option<Disk>> {
+        let Some(address) = &self.address else { return Ok(None) };
         let (portal, target, _) = parts(address)?;
         if self.daemon.as_mut().map_or(Ok(true), |daemon| daemon.try_wait().map(|ended| ended.is_some()))? {
             // systemd spares processes whose name begins with @, also at shutdown (its ROOT_STORAGE_DAEMONS.md).
@@ -139,5 +161,14 @@ mod tests {
         {
             assert!(parts(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_secret_cannot_become_a_setting() {
+        let with = |secret: &str| settings(Some(&Chap { user: "n1".to_owned(), secret: secret.to_owned() }));
+        assert!(
+            with("s3cret").unwrap().ends_with("auth.username = n1\nnode.session.auth.password = s3cret\n")
+        );
+        assert!(!with("s3cret\niscsid.startup=/bin/sh").unwrap_err().to_string().contains("s3cret"));
     }
 }

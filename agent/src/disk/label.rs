@@ -68,6 +68,11 @@ impl Disk {
         write(&self.node(), LABEL, &framed(label, DATA - LABEL)?)
     }
 
+    /// For a volume, which has no label. It returns within the session's timeouts.
+    pub(super) fn try_writing(&self) -> io::Result<()> {
+        zero(&self.node(), LABEL..DATA)
+    }
+
     /// Makes the kernel take it for a new half of a mirror.
     pub(super) fn forget_mirror(&self) -> io::Result<()> {
         zero(&self.node(), METADATA..LABEL)

@@ -93,7 +93,7 @@ mod tests {
 
     fn orders(stage: CopyStage, was_whole: bool) -> DiskOrders {
         let instance = "web".parse().unwrap();
-        DiskOrders { instance, epoch: Epoch(2), version: LogIndex(9), stage, was_whole, address: None }
+        DiskOrders { instance, epoch: Epoch(2), version: LogIndex(9), stage, was_whole, volume: None }
     }
 
     fn label(epoch: u64, content: Content) -> Label {

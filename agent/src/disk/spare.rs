@@ -2,6 +2,7 @@
 
 use super::boot_files::{self, BootFiles};
 use super::iscsi::{self, Initiator};
+use super::talk::Leader;
 use super::{run, settings, text};
 use crate::kexec;
 use std::io::{self, Write};
@@ -30,17 +31,19 @@ impl Spare {
     }
 
     /// Loads the kernel for `kexec`.
-    pub(crate) fn load(&mut self, address: &str) -> io::Result<()> {
+    pub(crate) fn load(&mut self) -> io::Result<()> {
+        let (config, disk) = settings::read(&self.config)?;
         let initiator = match &mut self.initiator {
             Some(initiator) => initiator,
             unset => {
                 run(Command::new("modprobe").arg("-a").args(iscsi::MODULES))?;
-                unset.insert(Initiator::configure(&settings::read(&self.config)?.1)?)
+                unset.insert(Initiator::configure(&disk)?)
             }
         };
+        initiator.aim(Leader::new(config.boot_services, config.node, config.key).login()?)?;
         let began = Instant::now();
         let volume = loop {
-            match initiator.reach(address)? {
+            match initiator.reach()? {
                 Some(volume) => break volume,
                 None if began.elapsed() >= LOGIN_MAX => return Err(io::Error::other(initiator.why_not())),
                 None => std::thread::sleep(LOOK_EVERY),

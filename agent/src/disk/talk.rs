@@ -1,58 +1,67 @@
 //! The guard's questions to the leader, by `POST /boot/disk/NODE` at the boot service.
 //!
-//! Both bodies are JSON behind a 32-byte BLAKE3 code, keyed by a key derived from the node's. An answer's code also covers the
-//! question's nonce, so no recorded answer gives leave. A recorded question names an old version, and changes nothing.
+//! Both bodies are a random nonce and JSON, sealed by XChaCha20-Poly1305 under a key derived from the node's. An answer's seal also covers
+//! the question's nonce, so no recorded answer gives leave. A recorded question names an old version, and changes nothing.
 
 use crate::key::Key;
+use chacha20poly1305::aead::{Aead, OsRng, Payload};
+use chacha20poly1305::{AeadCore, KeyInit, XChaCha20Poly1305, XNonce};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::io::{self, Read};
+use std::io;
 use std::time::Duration;
-use vocabulary::{DiskAnswer, DiskReport, HttpUrl, NodeId};
+use vocabulary::{DiskAnswer, DiskReport, HttpUrl, NodeId, VolumeLogin};
 
 /// Of either body.
 pub const BYTES_MAX: usize = 16 << 10;
 /// For one member. Lower: a busy leader is never heard. Higher: writes wait longer behind a dead member.
 const ANSWER_MAX: Duration = Duration::from_millis(1_500);
+/// The same while the leader asks the storage.
+const LOGIN_MAX: Duration = Duration::from_secs(10);
 
 const QUESTIONS: &str = "ha-agent questions about disks version 1";
 const ANSWERS: &str = "ha-agent answers about disks version 1";
 
-pub type Nonce = [u8; 16];
-
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Question {
-    pub nonce: Nonce,
-    /// `None`: it only asks.
-    pub report: Option<DiskReport>,
+#[serde(rename_all = "snake_case")]
+pub enum Question {
+    /// Answered by a [`DiskAnswer`]. Without a report it only asks.
+    Orders(Option<DiskReport>),
+    /// Answered by a [`VolumeLogin`], or why there is none.
+    Login,
 }
 
-fn code(context: &str, key: &Key, nonce: &[u8], json: &[u8]) -> blake3::Hash {
-    blake3::Hasher::new_keyed(&blake3::derive_key(context, key.bytes())).update(nonce).update(json).finalize()
+fn cipher(context: &str, key: &Key) -> XChaCha20Poly1305 {
+    XChaCha20Poly1305::new(&blake3::derive_key(context, key.bytes()).into())
 }
 
-fn write(context: &str, key: &Key, nonce: &[u8], value: &impl Serialize) -> serde_json::Result<Vec<u8>> {
-    let json = serde_json::to_vec(value)?;
-    Ok([code(context, key, nonce, &json).as_bytes(), json.as_slice()].concat())
+fn seal(context: &str, key: &Key, aad: &[u8], value: &impl Serialize) -> io::Result<(XNonce, Vec<u8>)> {
+    let (nonce, json) = (XChaCha20Poly1305::generate_nonce(OsRng), serde_json::to_vec(value)?);
+    let sealed = cipher(context, key).encrypt(&nonce, Payload { msg: &json, aad });
+    Ok((nonce, [&nonce[..], &sealed.map_err(|_| io::Error::other("too long to encrypt"))?].concat()))
 }
 
-fn read<T: DeserializeOwned>(context: &str, key: &Key, nonce: &[u8], body: &[u8]) -> Option<T> {
-    let (found, json) = body.split_first_chunk::<32>()?;
-    // blake3 compares in constant time.
-    (code(context, key, nonce, json) == *found).then(|| serde_json::from_slice(json).ok())?
+fn open<T: DeserializeOwned>(context: &str, key: &Key, aad: &[u8], body: &[u8]) -> Option<(XNonce, T)> {
+    let (nonce, msg) = body.split_first_chunk::<24>()?;
+    let nonce = XNonce::from(*nonce);
+    let json = cipher(context, key).decrypt(&nonce, Payload { msg, aad }).ok()?;
+    Some((nonce, serde_json::from_slice(&json).ok()?))
 }
 
-impl Question {
-    /// The question, if it was made with this key.
-    pub fn read(body: &[u8], key: &Key) -> Option<Question> {
-        read(QUESTIONS, key, &[], body)
+/// The way back to whoever has asked one question.
+pub struct Reply(XNonce, Key);
+
+/// The question, if it was made with this key.
+pub fn read_question(body: &[u8], key: Key) -> Option<(Question, Reply)> {
+    open(QUESTIONS, &key, &[], body).map(|(nonce, question)| (question, Reply(nonce, key)))
+}
+
+impl Reply {
+    /// # Errors
+    /// The answer cannot be written as JSON.
+    pub fn with(self, answer: &impl Serialize) -> io::Result<Vec<u8>> {
+        seal(ANSWERS, &self.1, &self.0, answer).map(|(_, body)| body)
     }
-}
-
-/// # Errors
-/// The answer cannot be written as JSON.
-pub fn write_answer(nonce: &Nonce, answer: &DiskAnswer, key: &Key) -> serde_json::Result<Vec<u8>> {
-    write(ANSWERS, key, nonce, answer)
 }
 
 /// Whoever of the members leads.
@@ -66,19 +75,27 @@ pub struct Leader {
 
 impl Leader {
     pub fn new(services: Vec<HttpUrl>, node: NodeId, key: Key) -> Leader {
-        let config = ureq::Agent::config_builder().http_status_as_error(false).max_redirects(0).proxy(None);
-        Leader { services, node, key, http: config.timeout_global(Some(ANSWER_MAX)).build().into() }
+        Leader { services, node, key, http: crate::standby::http() }
+    }
+
+    /// # Errors
+    /// What each member said.
+    pub fn ask(&mut self, report: Option<&DiskReport>) -> io::Result<DiskAnswer> {
+        self.ask_each(&Question::Orders(report.cloned()), ANSWER_MAX)
+    }
+
+    /// # Errors
+    /// What each member said, or the storage.
+    pub fn login(&mut self) -> io::Result<VolumeLogin> {
+        self.ask_each::<Result<_, String>>(&Question::Login, LOGIN_MAX)?.map_err(io::Error::other)
     }
 
     /// Asks each member once, until one answers.
-    ///
-    /// # Errors
-    /// What each of them said.
-    pub fn ask(&mut self, report: Option<&DiskReport>) -> io::Result<DiskAnswer> {
+    fn ask_each<T: DeserializeOwned>(&mut self, question: &Question, limit: Duration) -> io::Result<T> {
         let mut said = vec![];
         for _ in 0..self.services.len() {
             let Some(service) = self.services.first() else { break };
-            match self.ask_at(service, report) {
+            match self.ask_at(service, question, limit) {
                 Ok(answer) => return Ok(answer),
                 Err(why) => said.push(format!("{}: {why}", service.authority())),
             }
@@ -87,19 +104,19 @@ impl Leader {
         Err(io::Error::other(format!("no leader answers ({})", said.join("; "))))
     }
 
-    fn ask_at(
+    fn ask_at<T: DeserializeOwned>(
         &self,
         service: &HttpUrl,
-        report: Option<&DiskReport>,
-    ) -> Result<DiskAnswer, Box<dyn std::error::Error>> {
-        let mut nonce = Nonce::default();
-        std::fs::File::open("/dev/urandom")?.read_exact(&mut nonce)?;
-        let question = write(QUESTIONS, &self.key, &[], &Question { nonce, report: report.cloned() })?;
+        question: &Question,
+        limit: Duration,
+    ) -> Result<T, Box<dyn std::error::Error>> {
+        let (nonce, question) = seal(QUESTIONS, &self.key, &[], question)?;
         let url = format!("http://{}/boot/disk/{}", service.authority(), self.node);
-        let mut answer = self.http.post(&url).send(question.as_slice())?;
+        let request = self.http.post(&url).config().proxy(None).timeout_recv_response(None);
+        let mut answer = request.timeout_global(Some(limit)).build().send(question.as_slice())?;
         let body = answer.body_mut().with_config().limit(BYTES_MAX as u64).read_to_vec()?;
         Ok(match answer.status().as_u16() {
-            200 => read(ANSWERS, &self.key, &nonce, &body).ok_or("its answer is not authentic")?,
+            200 => open(ANSWERS, &self.key, &nonce, &body).ok_or("its answer is not authentic")?.1,
             400 => return Err("it refuses this node's agent key".into()),
             503 => return Err("not the leader".into()),
             other => return Err(format!("HTTP status {other}").into()),
@@ -114,17 +131,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn only_the_whole_answer_to_this_question_is_read(bit in 0_usize..40 * 8, other in any::<Vec<u8>>()) {
-            let (key, answer) = (Key::new([7; 32]), DiskAnswer::Waits("an election".to_owned()));
-            let mut body = write_answer(&[1; 16], &answer, &key).unwrap();
-            let heard = |key, nonce: Nonce, body: &[u8]| read::<DiskAnswer>(ANSWERS, key, &nonce, body);
-            prop_assert_eq!(heard(&key, [1; 16], &body), Some(answer));
-            prop_assert_eq!(heard(&key, [2; 16], &body), None);
-            let stranger = Key::new([8; 32]);
-            prop_assert_eq!(heard(&stranger, [1; 16], &body), None);
+        fn only_the_whole_answer_to_this_question_is_read(bit in 0_usize..48 * 8, other in any::<Vec<u8>>()) {
+            let (key, stranger) = (Key::new([7; 32]), Key::new([8; 32]));
+            let ask = || seal(QUESTIONS, &key, &[], &Question::Login).unwrap();
+            let ((nonce, question), (later, _)) = (ask(), ask());
+            let mut body = read_question(&question, key.clone()).unwrap().1.with(&"a secret").unwrap();
+            prop_assert!(!body.windows(6).any(|it| it == b"secret"));
+            let heard = |key, nonce: XNonce, body: &[u8]| Some(open::<String>(ANSWERS, key, &nonce, body)?.1);
+            prop_assert_eq!(heard(&key, nonce, &body), Some("a secret".to_owned()));
+            prop_assert_eq!(heard(&key, later, &body), None);
+            prop_assert_eq!(heard(&stranger, nonce, &body), None);
             body[bit / 8] ^= 1 << (bit % 8);
-            prop_assert_eq!(heard(&key, [1; 16], &body), None);
-            prop_assert_eq!(Question::read(&other, &key), None);
+            prop_assert_eq!(heard(&key, nonce, &body), None);
+            prop_assert!(read_question(&other, key.clone()).is_none());
         }
     }
 }

@@ -44,9 +44,11 @@ fn described(bed: &Testbed, node: &Described) -> String {
     let mut text = format!(
         "\n[[node]]\nname = \"{name}\"\nlabels = {{ pool = \"{}\" }}\ninitiator = \"{}\"\n\
          ports = [{{ provider = \"{CLOUD}\", port = \"{nic}\" }}]\nagent_key = \"{agent_key}\"\n\
+         standby = {{ provider = \"{CLOUD}\", image = \"{}\" }}\n\
          [[node.fencing]]\ndriver = \"ironic\"\nprovider = \"{CLOUD}\"\nnode = \"{uuid}\"\n",
         pool.prefix(),
         node.initiator(),
+        pool.instance(),
     );
     if *pool == Pool::Pxe {
         // Writing into a String cannot fail.

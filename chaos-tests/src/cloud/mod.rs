@@ -12,6 +12,7 @@
 //! ```
 
 mod inventory;
+mod local_disk;
 mod machine;
 mod phases;
 mod site;

@@ -8,7 +8,8 @@ use super::testbed::{ByHand, LOOK_EVERY, PASSWORD, Testbed, unexpected};
 use super::{Belongings, Described, Pool};
 use crate::demo::cluster::Cluster;
 use crate::demo::error::system;
-use crate::demo::ground::Ground;
+use crate::demo::ground::{Ground, serve_boot};
+use crate::demo::ports;
 use crate::demo::process::{Starter, end_all};
 use crate::demo::wait::{Look, until_every};
 use crate::demo::watched::{PATIENCE, Watched, told, under_way};
@@ -17,6 +18,7 @@ use futures::future::join_all;
 use policies::{Action, Documents, Effect, Epoch, LogIndex, NodeId, NodeState, Outcome, Verdict, causes};
 use provisioning::{Backend, Us, carry_out};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use supervisor::api::answers::NodeLine;
@@ -33,6 +35,7 @@ pub struct Site {
     pub(super) belongings: BTreeMap<Pool, Belongings>,
     pub(super) members: Watched,
     pub(super) machines: Machines,
+    pub(super) boot_services: Vec<SocketAddr>,
 }
 
 impl Site {
@@ -57,13 +60,14 @@ impl Site {
         tell("three members");
         let starter = Starter::new(home.program("rack"))?;
         let seats = Ground::loopback()?.seats;
-        let cluster =
-            Cluster::start(home, &home.room("members")?, &starter, seats, Box::new(|_| Ok(()))).await?;
+        let boot_services = ports::draw(seats.len())?;
+        let boot = serve_boot(boot_services.clone());
+        let cluster = Cluster::start(home, &home.room("members")?, &starter, seats, boot).await?;
         let (agent, heartbeat) = (home.program("ha-agent"), cluster.heartbeat_addresses());
         let dir = home.room("servers")?;
         let machines = Machines::start(&nodes, &belongings, &bed, &starter, &agent, &dir, &heartbeat);
         let members = Watched::new(cluster)?;
-        let site = Site { bed, nodes, belongings, members, machines };
+        let site = Site { bed, nodes, belongings, members, machines, boot_services };
         site.introduce(&home.dir().join("inventory.toml"), &text).await?;
         site.await_health().await?;
         site.take_over().await?;

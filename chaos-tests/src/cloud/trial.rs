@@ -71,6 +71,8 @@ pub enum Trial {
     SpareClaimed,
     /// A node with a volume hangs, and is released; Ironic fails to clean it, and cleans it when it is released again
     CleaningFails,
+    /// A node whose local disk has a copy in Cinder hangs; then the instance is restored from a backup
+    LocalDisk,
 }
 
 /// What begins with a failover's steps, in their order, as events tell them.
@@ -94,7 +96,7 @@ pub async fn test(
 ) -> Result<(), DemoError> {
     let mut tally = Tally::new(tell);
     for trial in trials {
-        tally.run(trial, trial.run(site)).await;
+        tally.run(trial, trial.run(site, dir)).await;
         site.repair().await?;
         site.check()?;
     }
@@ -127,11 +129,15 @@ impl Trial {
             | Trial::LeaderDiesFencing
             | Trial::LeaderDiesDeploying
             | Trial::TokenRevoked
+            | Trial::LocalDisk
             | Trial::TwoAtOnce => Pool::Redfish,
         }
     }
 
-    async fn run(self, site: &mut Site) -> Result<String, DemoError> {
+    async fn run(self, site: &mut Site, dir: &Path) -> Result<String, DemoError> {
+        if self == Trial::LocalDisk {
+            return super::local_disk::run(site, dir).await;
+        }
         let moving = Moving::begin(site, self.pool()).await?;
         if self == Trial::TwoAtOnce {
             let other = Moving::begin(site, Pool::Pxe).await?;
@@ -166,6 +172,7 @@ impl Trial {
             | Trial::OnAgain
             | Trial::LeaderDeposed
             | Trial::SpareClaimed
+            | Trial::LocalDisk
             | Trial::CleaningFails => site.machines.hang(node),
             Trial::BmcHangs => bmc(site, node, "hang").await,
             Trial::BmcRefuses => bmc(site, node, "refuse").await,

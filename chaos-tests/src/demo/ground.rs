@@ -49,6 +49,20 @@ impl Seat {
 /// Is called when the members' directories, in the given one, are made and before any member runs.
 pub(crate) type BeforeRun = Box<dyn FnOnce(&Path) -> Result<(), DemoError>>;
 
+/// Gives the members their boot services, the first at the first of these addresses.
+pub(crate) fn serve_boot(addresses: Vec<SocketAddr>) -> BeforeRun {
+    Box::new(move |members| {
+        for (number, address) in (1..).zip(addresses) {
+            let file = members.join(format!("m{number}")).join("config.toml");
+            let doing = || super::error::system(format!("set boot_listen in {}", file.display()));
+            let text = std::fs::read_to_string(&file).map_err(doing())?;
+            let listen = format!("[member]\nboot_listen = \"{address}\"\n");
+            std::fs::write(&file, text.replacen("[member]\n", &listen, 1)).map_err(doing())?;
+        }
+        Ok(())
+    })
+}
+
 /// Everything that a stage is built on.
 pub(crate) struct Ground {
     pub(crate) seats: BTreeMap<MemberId, Seat>,

@@ -30,7 +30,7 @@ mod kind;
 mod moments;
 mod narrator;
 mod once;
-mod ports;
+pub(crate) mod ports;
 pub(crate) mod process;
 mod show;
 pub(crate) mod stage;

@@ -19,7 +19,7 @@ const TRIES_MAX: usize = 10_000;
 ///
 /// # Errors
 /// If there are not as many.
-pub(super) fn draw(count: usize) -> Result<Vec<SocketAddr>, DemoError> {
+pub(crate) fn draw(count: usize) -> Result<Vec<SocketAddr>, DemoError> {
     let mut drawn = BTreeSet::new();
     for _ in 0..TRIES_MAX {
         if drawn.len() == count {

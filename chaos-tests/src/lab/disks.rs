@@ -16,9 +16,11 @@ use crate::demo::process::answer;
 use crate::demo::tally::Tally;
 use crate::demo::wait::Look;
 use crate::demo::{DemoError, Home};
+use crate::field::control;
 use crate::rack::{Fault, MoodChange};
 use clap::ValueEnum;
-use policies::{CopyStage, DiskCopy, Epoch, InstanceRecord, Millis, causes};
+use nix::sys::signal::Signal;
+use policies::{CopyStage, DiskCopy, Epoch, InstanceRecord, MemberId, Millis, causes};
 use std::fmt;
 use std::path::Path;
 use supervisor::api::answers::InstanceDetail;
@@ -30,6 +32,8 @@ const SENT_MAX: u64 = 130 << 20;
 pub enum Trial {
     /// The storage stands still, 100 MiB are changed meanwhile, and it goes on
     StorageAway,
+    /// The storage refuses writes while no member answers
+    StorageRefuses,
     /// The node loses power and starts again while the cluster is disarmed
     Restart,
     /// node-1 hangs, and is switched on again when its instance is elsewhere. Run it before any other failover
@@ -117,6 +121,15 @@ impl Lab {
 
     async fn behind(&self) -> Result<(), DemoError> {
         self.copy("behind", |copy| copy.stage == CopyStage::Apart && copy.older.is_some()).await
+    }
+
+    /// Waits for this on a console, after its first `seen` bytes.
+    async fn says(&self, machine: u8, seen: usize, text: &str) -> Result<(), DemoError> {
+        let look = async || {
+            let is_said = self.console(machine)?.get(seen..).is_some_and(|said| said.contains(text));
+            Ok(if is_said { Look::There(()) } else { Look::NotYet("its console does not say so".to_owned()) })
+        };
+        self.members.look(&format!("node-{machine} to say {text:?}"), look).await
     }
 
     fn local_ledger(&self, machine: u8) -> Result<Vec<Entry>, DemoError> {
@@ -208,6 +221,7 @@ impl Trial {
         let moving = Moving::begin(lab, 1).await?;
         match self {
             Trial::StorageAway => storage_away(lab, &moving).await,
+            Trial::StorageRefuses => storage_refuses(lab, &moving).await,
             Trial::Restart => restart(lab, &moving).await,
             Trial::Returns => returns(lab, moving).await,
             Trial::Hang | Trial::Hot => {
@@ -268,6 +282,33 @@ async fn storage_away(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
     ))
 }
 
+/// Without members there is no leave, so whatever the local disk gains meanwhile was written against the rule.
+async fn storage_refuses(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
+    let members = Vec::from_iter((1..=3).filter_map(|id| lab.members.cluster.pid(MemberId(id))));
+    let signal = |signal| members.iter().try_for_each(|pid| control::signal(*pid, signal));
+    let seen = lab.console(before.from)?.len();
+    signal(Signal::SIGSTOP)?;
+    let refused = async {
+        lab.storage.protect_copy(true).await?;
+        lab.says(before.from, seen, "writes wait for the volume").await?;
+        lab.lacking(before.from, before.epoch)
+    };
+    let lacking = refused.await;
+    signal(Signal::SIGCONT)?;
+    let alone = async {
+        lab.behind().await?;
+        lab.says(before.from, seen, "cannot write /dev/sd").await?;
+        lab.counts().await?;
+        // It has not begun to catch up, which would leave a spare nothing to start from.
+        lab.behind().await
+    };
+    let alone = alone.await;
+    lab.storage.protect_copy(false).await?;
+    let lacking = alone.and(lacking)?;
+    ensure(lacking <= 1, || format!("{lacking} counts were written without leave"))?;
+    stayed(lab, before).await.map(|()| "no write went on without leave".to_owned())
+}
+
 async fn stayed(lab: &Lab, before: &Moving) -> Result<(), DemoError> {
     let (machine, epoch) = lab.placed(1).await?;
     ensure(epoch == before.epoch, || format!("web-1 was moved to node-{machine}"))
@@ -295,11 +336,7 @@ async fn returns(lab: &Lab, moving: Moving) -> Result<String, DemoError> {
     let (before, seen) = (disk()?, lab.console(1)?.len());
     lab.mood(1, MoodChange::Dead).await?;
     lab.fault(1, Fault::PowerOn).await?;
-    let look = async || {
-        let is_off = lab.console(1)?.get(seen..).is_some_and(|said| said.contains("reboot: Power down"));
-        Ok(if is_off { Look::There(()) } else { Look::NotYet("its console does not say so".to_owned()) })
-    };
-    lab.members.look("node-1 to switch itself off", look).await?;
+    lab.says(1, seen, "reboot: Power down").await?;
     ensure(disk()? == before, || "node-1 has written to its disk".to_owned())?;
     Ok(format!("{moved}; node-1 switched itself off, its disk untouched"))
 }
@@ -326,12 +363,7 @@ async fn thaw(lab: &Lab, moving: Moving) -> Result<String, DemoError> {
     let moved = lab.loses_nothing(moving).await?;
     let seen = lab.console(old)?.len();
     lab.fault(old, Fault::Thaw).await?;
-    let look = async || {
-        let is_told =
-            lab.console(old)?.get(seen..).is_some_and(|said| said.contains("no orders for the disk"));
-        Ok(if is_told { Look::There(()) } else { Look::NotYet("its console does not say so".to_owned()) })
-    };
-    lab.members.look(&format!("node-{old} to be refused"), look).await?;
+    lab.says(old, seen, "no orders for the disk").await?;
     lab.counts().await?;
     let lacking = lab.lacking(old, epoch)?;
     ensure(lacking <= 1, || format!("thawed, node-{old} wrote {lacking} counts to its disk"))?;

@@ -8,8 +8,8 @@ use super::hardware::Hardware;
 use super::storage::Storage;
 use super::{INSTANCES, Layout, MACHINES, at, documents, ledger};
 use crate::demo::cluster::Cluster;
-use crate::demo::error::system;
 use crate::demo::ground::Seat;
+use crate::demo::ground::serve_boot;
 use crate::demo::process::{answer, end_all};
 use crate::demo::wait::Look;
 use crate::demo::watched::{Watched, told};
@@ -67,7 +67,8 @@ impl Lab {
         let mut hardware = Hardware::build(home, layout, tell).await?;
         tell("three members");
         let dir = home.room("members")?;
-        let cluster = Cluster::start(home, &dir, &hardware.starter, seats(), Box::new(serve_boot)).await?;
+        let boot = serve_boot((1..=3).map(|number| (at::member_infra(number), at::BOOT).into()).collect());
+        let cluster = Cluster::start(home, &dir, &hardware.starter, seats(), boot).await?;
         let members = Watched::new(cluster)?;
         let inventory =
             documents::inventory(&hardware.machines, &hardware.storage.ca, &hardware.storage.token, layout);
@@ -202,18 +203,6 @@ fn seats() -> std::collections::BTreeMap<MemberId, Seat> {
         (MemberId(u64::from(number)), Seat::new(oob(7100), oob(7200), (OUTSIDE.heartbeats)(number)))
     };
     (1..=3).map(seat).collect()
-}
-
-/// Lets each member serve what machines start with.
-fn serve_boot(members: &Path) -> Result<(), DemoError> {
-    for number in 1..=3 {
-        let file = members.join(format!("m{number}")).join("config.toml");
-        let doing = || system(format!("let member {number} serve machines, in {}", file.display()));
-        let text = std::fs::read_to_string(&file).map_err(doing())?;
-        let listen = format!("[member]\nboot_listen = \"{}:{}\"\n", at::member_infra(number), at::BOOT);
-        std::fs::write(&file, text.replacen("[member]\n", &listen, 1)).map_err(doing())?;
-    }
-    Ok(())
 }
 
 /// Tells the cluster what there is. The limits are those of a computer on which four machines are emulated, and a brake that

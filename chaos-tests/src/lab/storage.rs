@@ -115,6 +115,23 @@ impl Storage {
         disks_setup::read_ledger(&copy.ok_or_else(|| DemoError::Unexpected("no volume was made".to_owned()))?)
     }
 
+    /// Makes the copy refuse writes, or take them again.
+    pub(super) async fn protect_copy(&self, is_protected: bool) -> Result<(), DemoError> {
+        let socket = self.dir.join("tgt").to_string_lossy().into_owned();
+        let tgtadm = async |words: String| {
+            answer(Path::new("tgtadm"), words.split(' '), &[("TGT_IPC_SOCKET", &socket)]).await
+        };
+        let targets = tgtadm("--mode target --op show".to_owned()).await?;
+        let mut targets = targets.lines().filter_map(|line| line.strip_prefix("Target ")?.split_once(": "));
+        let (id, _) = targets
+            .find(|(_, name)| name.contains("-disk-"))
+            .ok_or_else(|| DemoError::Unexpected("tgt has no copy of a disk".to_owned()))?;
+        let flag = u8::from(is_protected);
+        tgtadm(format!("--mode logicalunit --op update --tid {id} --lun 1 --params readonly={flag}"))
+            .await
+            .map(drop)
+    }
+
     pub(super) fn check(&mut self) -> Result<(), DemoError> {
         self.tgtd.check()?;
         self.daemon.check()

@@ -39,3 +39,9 @@ pub(crate) fn bmc(words: &[&str]) -> String {
     assert!(output.status.success(), "bmc {words:?}: {}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
+
+/// Its data and logs.
+pub(crate) fn work() -> PathBuf {
+    let default = || PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../target/openstack");
+    std::env::var_os("OPENSTACK_WORK").map_or_else(default, PathBuf::from)
+}

@@ -2,7 +2,9 @@
 
 use crate::plan::{Cause, Plan, Rollback, Start, isolation};
 use crate::state::{ClusterState, InstanceRecord};
-use vocabulary::{Action, Millis, Network, NodeId, ProviderId, SnapshotName, Vlans, Volume, VolumeId};
+use vocabulary::{
+    Action, Millis, Network, NodeId, ProviderId, ProviderKind, SnapshotName, Vlans, Volume, VolumeId,
+};
 
 pub(super) fn shut_down(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     plan.decision.shutdown.map_or(vec![], |_| at_old_bmc(state, plan, |node| Action::ShutDown { node }))
@@ -135,6 +137,11 @@ impl ClusterState {
         let of_it = |at: &ProviderId, of: &VolumeId| (at, of) == (provider, volume);
         let restores_it = |action: &Action| matches!(action, Action::Restore { provider: at, volume: of, .. } if of_it(at, of));
         if plan.tried(attach) || plan.intents.iter().any(|intent| restores_it(&intent.action)) {
+            return None;
+        }
+        // Cinder goes back only to the newest snapshot.
+        let is_cloud = matches!(self.providers.get(provider)?.kind, ProviderKind::Openstack { .. });
+        if is_cloud && restore(self, plan).iter().any(restores_it) {
             return None;
         }
         let keeps_it = |action: &&Action| matches!(action, Action::Snapshot { provider: at, volume: of, .. } if of_it(at, of));

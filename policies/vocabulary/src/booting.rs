@@ -13,20 +13,20 @@ pub struct Booting {
     pub epoch: Epoch,
     /// The name of the image.
     pub name: String,
-    /// The image, with its gaps filled.
-    pub image: Image,
+    /// The image, with its gaps filled; `None` if a cloud deploys it.
+    pub image: Option<Image>,
     /// The name by which storage knows the node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub initiator: Option<String>,
-    /// The address of the volume with the copy of the instance's disk. Then `image` is the node's standby image, whose agent
-    /// starts the kernel that it finds there.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub disk: Option<String>,
+    /// True if it starts from the copy of its disk. Then `image` is the node's standby image, whose agent starts the kernel that it
+    /// finds on the copy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disk: bool,
 }
 
 impl fmt::Display for Booting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let source = if self.disk.is_some() { "the copy of its disk" } else { &self.name };
+        let source = if self.disk { "the copy of its disk" } else { &self.name };
         write!(f, "{} in {} from {source}", self.instance, self.epoch)
     }
 }

@@ -1,7 +1,7 @@
 //! The copy of an instance's local disk on a volume: what the node's guard and the leader tell each other (`docs/local-disks.md`).
 
 use crate::capability::Bytes;
-use crate::words::{Epoch, InstanceId, LogIndex};
+use crate::words::{Epoch, InstanceId, LogIndex, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// What a copy's volume has beyond the size of the disk: room for the kernel and RAM disk that a spare starts.
@@ -61,8 +61,29 @@ pub struct DiskOrders {
     pub stage: CopyStage,
     /// False while the local disk is the only one that has ever held the instance's data.
     pub was_whole: bool,
-    /// Of the volume, once it is made.
-    pub address: Option<String>,
+    /// Once it is made.
+    pub volume: Option<VolumeId>,
+}
+
+/// How a node reaches the volume. The storage is asked each time: Cinder may give every attachment another target and secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeLogin {
+    /// `iscsi://HOST:PORT/TARGET/LUN`.
+    pub address: String,
+    /// `None`: the node's own, if it has any.
+    pub chap: Option<Chap>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Chap {
+    pub user: String,
+    pub secret: String,
+}
+
+impl std::fmt::Debug for Chap {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Chap").field("user", &self.user).finish_non_exhaustive()
+    }
 }
 
 /// The leader's answer to a guard.

@@ -235,8 +235,6 @@ pub struct DiskVolume {
     pub volume: Volume,
     /// Of the disk.
     pub size: Bytes,
-    /// Where nodes reach it: `iscsi://HOST:PORT/TARGET/LUN`.
-    pub address: String,
 }
 
 /// The boot source of an instance.

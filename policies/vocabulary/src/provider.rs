@@ -368,6 +368,11 @@ impl ProviderKind {
         if let ProviderKind::Agent(switch) = self { Some(&switch.device) } else { None }
     }
 
+    /// True if it can create volumes, and restore them from snapshots.
+    pub fn manages_volumes(&self) -> bool {
+        matches!(self, ProviderKind::Iscsi { .. } | ProviderKind::Openstack { .. })
+    }
+
     pub fn secret(&self) -> Option<&Sealed> {
         match self {
             ProviderKind::Rack { token, .. } => Some(token),

@@ -10,7 +10,7 @@ use vocabulary::Millis;
 
 /// In whose name nodes are claimed: our cluster's.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Claimant(String);
+pub(crate) struct Claimant(pub(super) String);
 
 impl Claimant {
     pub(crate) fn new(cluster: &str) -> Claimant {

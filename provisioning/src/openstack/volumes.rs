@@ -5,12 +5,13 @@
 //! (cinder/volume/targets/{iscsi,tgt}.py). The API does not tell such back ends from others, so only the operator can.
 
 use super::*;
+use ::openstack::AttachmentState;
 
 /// A volume, and who has it.
-struct Held {
-    volume: Volume,
-    /// Made for the node by Ironic, which records no connector.
-    by_ironic: Vec<Attachment>,
+pub(super) struct Held {
+    pub(super) volume: Volume,
+    /// Made for the node by Ironic, which records no connector; or by us, for the copy of a local disk.
+    pub(super) by_ironic: Vec<Attachment>,
     /// Made for the server on the node by Nova, with a connector.
     by_nova: Vec<Attachment>,
     others: Vec<Attachment>,
@@ -94,7 +95,7 @@ impl Openstack {
         // Ironic gets access first and records the attachment afterwards (`attach_volumes` in ironic/common/cinder.py).
         let why = if !matches!(volume.status, VolumeState::Available | VolumeState::InUse) {
             "in this status a node may have access without an attachment; check the volume in Cinder"
-        } else if node.storage_interface.as_deref() != Some("cinder") {
+        } else if node.storage_interface.as_deref() != Some("cinder") && !disk_copy::is_copy(volume) {
             "the node does not get its volumes through Cinder; set its storage_interface to cinder"
         } else if peer.is_none() {
             "the initiator to lock out is unknown; give the node a volume connector in Ironic"
@@ -155,6 +156,9 @@ impl Openstack {
         deadline: Instant,
     ) -> Result<State, ProviderError> {
         let held = self.held(volume, holder, deadline).await?;
+        if disk_copy::is_copy(&held.volume) {
+            return Ok(State::new(held.connected().is_some(), held.reading()));
+        }
         let is_noted = self.target(&held.volume.id, holder, deadline).await?.is_some();
         let noted = if is_noted {
             "the node has a volume target for it"
@@ -175,6 +179,9 @@ impl Openstack {
         let held = self.held(volume, holder, deadline).await?;
         if held.is_taken() {
             return Err(held.by_other(wish));
+        }
+        if disk_copy::is_copy(&held.volume) {
+            return self.connect(wish, &held, holder, permit, deadline).await;
         }
         let (node_uuid, volume_type) = (id(holder)?, "iscsi".to_owned());
         let target = VolumeTargetWish { node_uuid, volume_type, boot_index, volume_id: held.volume.id };
@@ -201,7 +208,12 @@ impl Openstack {
     }
 
     /// Ironic attaches for the node's UUID, or for an instance that it notes in the volume's metadata.
-    async fn held(&self, volume: &str, holder: &str, deadline: Instant) -> Result<Held, ProviderError> {
+    pub(super) async fn held(
+        &self,
+        volume: &str,
+        holder: &str,
+        deadline: Instant,
+    ) -> Result<Held, ProviderError> {
         let mut held = self.attachments(volume, deadline).await?;
         let noted = held.volume.metadata.get(&format!("ironic_node_{holder}"));
         let noted: Option<Value> = noted.and_then(|text| serde_json::from_str(text).ok());
@@ -228,7 +240,7 @@ impl Openstack {
     }
 
     /// The node as storage knows it. Reading Ironic waits for no lock.
-    async fn peer(&self, holder: &str, deadline: Instant) -> Result<Option<Peer>, ProviderError> {
+    pub(super) async fn peer(&self, holder: &str, deadline: Instant) -> Result<Option<Peer>, ProviderError> {
         let node = id::<NodeUuid>(holder)?;
         let connectors = self.cloud.baremetal().volume_connectors(Some(&node), deadline).await?;
         Ok(Peer::new(&node, &connectors))
@@ -252,11 +264,16 @@ impl Held {
     }
 
     /// True if only one may have it, and somebody else does.
-    fn is_taken(&self) -> bool {
+    pub(super) fn is_taken(&self) -> bool {
         !self.volume.multiattach && !self.others.is_empty()
     }
 
-    fn reading(&self) -> String {
+    /// The attachment by which the node, and no other, has access.
+    pub(super) fn connected(&self) -> Option<&Attachment> {
+        self.by_ironic.iter().find(|it| it.status == AttachmentState::Attached && self.others.is_empty())
+    }
+
+    pub(super) fn reading(&self) -> String {
         let whose = |it: &Attachment| it.instance.clone().unwrap_or_else(|| format!("attachment {}", it.id));
         let all: Vec<String> =
             self.by_ironic.iter().chain(&self.by_nova).chain(&self.others).map(whose).collect();
@@ -267,7 +284,7 @@ impl Held {
     }
 
     /// The refusal, naming who has it.
-    fn by_other(&self, wish: &Wish) -> ProviderError {
+    pub(super) fn by_other(&self, wish: &Wish) -> ProviderError {
         ProviderError::Refused { doing: wish.to_string(), why: Refusal::HeldByOther(self.reading()) }
     }
 }

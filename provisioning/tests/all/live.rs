@@ -1,5 +1,6 @@
 //! The cloud as a provider, against real Keystone, Ironic, Neutron and Cinder, which `make test-openstack` starts.
 
+mod disk_copy;
 mod habits;
 mod lvm;
 

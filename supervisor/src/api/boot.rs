@@ -2,8 +2,8 @@
 //!
 //! Why it exists: a node asks what to run by the address of its network card, and is told what the committed state says
 //! of it now, by the leader with a quorum behind it; so a node that was replaced while it was off learns of it before it
-//! runs anything. What it never does: tell a secret. Anybody in the nodes' network may ask; only a disk's guard, with its node's key,
-//! can change anything.
+//! runs anything. Anybody in the nodes' network may ask. Only a disk's guard, with its node's key, can change anything or
+//! learn a secret: that of its own volume.
 
 use super::problem::{Code, Problem};
 use super::{ApiState, count, limit_time};
@@ -163,18 +163,24 @@ async fn guard(
     let sealed = state.store.read(|it| it.nodes.get(&node)?.node.agent_key.clone());
     let text = sealed.and_then(|sealed| state.seal.open(Secret::AgentKey(&node), &sealed).ok());
     let key = text.and_then(|text| std::str::from_utf8(&text).ok()?.parse::<Key>().ok());
-    let Some((Question { nonce, report }, key)) =
-        key.and_then(|key| Some((Question::read(&body, &key)?, key)))
-    else {
+    let Some((question, reply)) = key.and_then(|key| talk::read_question(&body, key)) else {
         let error = format!("the request is not signed with the agent key of {node}");
         return Err(Problem::bad_request(
             error,
             format!("give it a new key with `hactl node join-code {node}`"),
         ));
     };
-    let answer = crate::disks::answer(&state.store, &node, report).await;
-    let answer = answer.map_err(|why| Problem::new(Code::NotYet, why, "try another member"))?;
-    talk::write_answer(&nonce, &answer, &key).map_err(|error| Problem::broken(error.to_string()))
+    let answer = match question {
+        Question::Orders(report) => {
+            let answer = crate::disks::answer(&state.store, &node, report).await;
+            reply.with(&answer.map_err(|why| Problem::new(Code::NotYet, why, "try another member"))?)
+        }
+        Question::Login => {
+            leads(&state).await?;
+            reply.with(&crate::disks::login(&state.store, &state.seal, &node).await)
+        }
+    };
+    answer.map_err(|error| Problem::broken(error.to_string()))
 }
 
 /// The first script, from any member.

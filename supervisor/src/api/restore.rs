@@ -5,18 +5,13 @@ use super::change::{Body, checked, propose};
 use super::read::parse;
 use super::{ApiState, Code, Problem, tenant};
 use crate::auth::Caller;
-use crate::seal::Secret;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use policies::{BackupId, Command, ProviderKind, SnapshotName, Volume, causes};
-use provisioning::{Backend, Provider, Us, Wish};
+use policies::{BackupId, Command, SnapshotName, Volume, causes};
+use provisioning::{Provider, Wish};
 use serde::{Deserialize, Serialize};
-use std::time::Duration;
 use tokio::time::Instant;
 use utoipa::ToSchema;
-
-/// For the storage to say whether it has the backup.
-const LOOK_MAX: Duration = Duration::from_secs(8);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -38,7 +33,7 @@ pub(super) async fn restore(
     let (instance, reason) = (parse(&name)?, checked(&reason)?);
     let backup: BackupId = parse(backup.strip_prefix("ha-").unwrap_or(&backup))?;
     let record = state.store.read(|it| tenant::instance(it, &caller, &instance).cloned())?;
-    let deadline = Instant::now() + LOOK_MAX;
+    let deadline = Instant::now() + crate::disks::STORAGE_MAX;
     for volume in record.instance.all_volumes() {
         can_restore(&state, volume, backup, deadline).await.map_err(|why| {
             let error = format!("cannot restore {} from {backup}: {why}; nothing was changed", volume.volume);
@@ -56,11 +51,10 @@ async fn can_restore(
     deadline: Instant,
 ) -> Result<(), String> {
     let provider = state.store.read(|it| it.provider(&volume.provider)).map_err(|why| why.to_string())?;
-    let ProviderKind::Iscsi { token, .. } = &provider.kind else { return Ok(()) };
-    let token =
-        state.seal.open(Secret::ProviderToken(&provider.name), token).map_err(|error| causes(&error))?;
-    let backend =
-        Backend::from_config(&provider.kind, &token, Us::nobody()).map_err(|error| causes(&error))?;
+    if !provider.kind.manages_volumes() {
+        return Ok(());
+    }
+    let backend = crate::disks::storage(&state.seal, &provider)?;
     let wish = Wish::Restored { volume: volume.volume.clone(), name: SnapshotName::Backup(backup) };
     backend.look(&wish, deadline).await.map(drop).map_err(|error| match error {
         provisioning::ProviderError::Refused { why, .. } => why.to_string(),

@@ -59,11 +59,6 @@ struct Guard {
     is_waiting: bool,
 }
 
-/// The simulated storage calls a volume's address by its name.
-fn volume(orders: &DiskOrders) -> Option<VolumeId> {
-    orders.address.as_ref()?.parse().ok()
-}
-
 impl Inner {
     /// `is_enabled`: it has an instance on its own disk.
     pub(super) fn guard_for_ever(&mut self, node: NodeId, is_enabled: bool) {
@@ -146,7 +141,7 @@ impl Inner {
     fn reach(&mut self, node: &NodeId, orders: &DiskOrders) -> Option<VolumeId> {
         let stalled =
             self.disks.stalled.get(node).copied().unwrap_or(0).max(self.machine(node).nic_cut_until);
-        volume(orders).filter(|volume| self.now >= stalled && self.array.has_session(volume, node))
+        orders.volume.clone().filter(|volume| self.now >= stalled && self.array.has_session(volume, node))
     }
 
     fn assemble(

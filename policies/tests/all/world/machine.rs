@@ -242,7 +242,8 @@ impl Ending {
     /// When and how the effect ends, within its limit.
     pub(super) fn resolve(&self, effect: &Effect, limit: Millis) -> (u64, Outcome) {
         let too_late = Outcome::Unknown(Doubt::NoAnswer { waited: limit });
-        let wished = match effect.action {
+        let wished = match &effect.action {
+            Action::MakeVolume { volume, .. } => Seen::ReadBack(volume.to_string()),
             Action::Diagnose { .. } => Seen::Diagnosed(["SEL: watchdog 2, hard reset".to_owned()].into()),
             Action::ShutDown { .. } | Action::PowerOff { .. } => {
                 Seen::OffTwice { already: false, took: Millis(self.after.unwrap_or_default()) }
@@ -257,7 +258,6 @@ impl Ending {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
-            | Action::MakeVolume { .. }
             | Action::Restore { .. }
             | Action::SetBoot { .. } => Seen::ReadBack("as wished".to_owned()),
         };

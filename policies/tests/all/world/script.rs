@@ -188,6 +188,7 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
     let ports: u8 = number(options, "ports", 1)?;
     let address = options.remove("bmc").map_or_else(|| format!("{name}.bmc"), str::to_owned);
     let is_ironics = options.remove("ironic").is_some();
+    let is_deployed = options.remove(STANDBY).is_some();
     let ipmi = (1..=levels).map(|level| FenceDevice::Ipmi {
         address: if level == 1 { address.clone() } else { format!("{address}-{level}") },
         user: "ha".to_owned(),
@@ -224,7 +225,11 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
         fencing,
         ports,
         boot_macs: vec![mac],
-        standby: hot.then(linux).transpose()?,
+        standby: if is_deployed {
+            Some(Boot { provider: parse(CLOUD)?, image: STANDBY.to_owned() })
+        } else {
+            hot.then(linux).transpose()?
+        },
         probe,
         agent_key,
         capabilities,
@@ -252,6 +257,9 @@ fn uuid(name: &str) -> String {
     format!("00000000-0000-4000-8000-{digits:0>12}")
 }
 
+/// The one deployment that is described.
+const STANDBY: &str = "standby";
+
 /// The cloud of such nodes.
 fn cloud() -> Result<Provider, String> {
     let user = CloudUser::ApplicationCredential { id: "credential".to_owned() };
@@ -263,7 +271,11 @@ fn cloud() -> Result<Provider, String> {
         kind: ProviderKind::Openstack {
             cloud,
             secret,
-            deployments: BTreeMap::new(),
+            deployments: [(
+                STANDBY.to_owned(),
+                Deployment { instance_info: BTreeMap::new(), user_data: None },
+            )]
+            .into(),
             trust: CloudTrust::default(),
         },
     })

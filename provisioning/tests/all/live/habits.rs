@@ -31,7 +31,7 @@ pub(super) async fn connect(bed: &Bed, volume: &VolumeId, name: &str, host: &str
     format!("iscsi://{user}%{secret}@{portal}/{target}/{}", data["target_lun"])
 }
 
-fn logs_in(side: &Side, url: &str) -> bool {
+pub(super) fn logs_in(side: &Side, url: &str) -> bool {
     let initiator = format!("iqn.2026-01.test:{}", side.name);
     std::process::Command::new("iscsi-inq").args(["-i", &initiator, url]).output().unwrap().status.success()
 }
