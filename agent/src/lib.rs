@@ -3,7 +3,7 @@
 //! What this is: the wire format ([`wire`], and [`answer`] of the way back), the node's key ([`key`]), the agent's
 //! configuration ([`config`]), its watched files ([`watched`]), its sending half ([`beacon`]), what it sees of its node
 //! ([`hardware`]), and how it tells that ([`inventory`]); when it feeds the node's watchdogs ([`watchdog`]); how a hot spare
-//! waits ([`standby`]) and goes on into an instance's kernel ([`kexec`]); the mirror of its system disk ([`disk`]).
+//! waits ([`standby`]) and starts an instance's kernel ([`kexec`]); the mirror of its system disk ([`disk`]).
 //! The supervisor's ingest uses the wire formats and the key. [`mark`] keeps the members' marks of their progress.
 //! [`ask`] reads the arguments of the agent's process.
 //! Why it exists: a node that says every 250 ms that it lives, which life it is and that its disk still takes writes

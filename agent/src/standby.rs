@@ -34,7 +34,7 @@ const RAMFS_MAGIC: FsType = FsType(0x8584_58f6);
 pub enum News {
     /// For the log.
     Said(String),
-    /// The instance's kernel is loaded: go on into it.
+    /// The instance's kernel is loaded: start it.
     GoOn(Booting),
     /// The node must not run: switch it off.
     Halt(String),

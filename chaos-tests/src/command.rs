@@ -10,6 +10,11 @@ pub fn say(line: &str) {
     writeln!(std::io::stdout(), "{line}").ok();
 }
 
+/// A value as it is written on the command line.
+pub(crate) fn word(value: &impl clap::ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}
+
 /// How a program ends. If even standard error is gone, nobody is left to tell; the exit code still says it.
 pub fn end(program: &str, done: &Result<()>) -> ExitCode {
     match done {

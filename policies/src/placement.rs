@@ -59,7 +59,7 @@ pub(crate) struct Wish<'a> {
     pub(crate) spares: &'a Spares,
     /// The node that it leaves.
     pub(crate) from: &'a NodeRecord,
-    /// A hot spare can go on into its kernel.
+    /// A hot spare can start its kernel.
     pub(crate) kexecs: bool,
 }
 
@@ -153,7 +153,7 @@ fn fenceable(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
 }
 
 /// Power on does nothing to a running node: it would keep what runs on it, with the instance's volumes attached. A hot
-/// spare is told to go on into the instance, and a cloud deploys it on one that is on.
+/// spare is told to start the instance, and a cloud deploys it on one that is on.
 fn is_off(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
     let Presence { power, waits_hot, .. } = spare.presence;
     (power == LastPower::Read(Power::On) && !waits_hot && !deploys(instance, spare))

@@ -179,7 +179,7 @@ pub struct Older {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Start {
-    /// It waits hot, and its agent goes on into the instance's kernel; if that takes too long, as with `PowerCycle`.
+    /// It waits hot, and its agent starts the instance's kernel; if that takes too long, as with `PowerCycle`.
     Kexec,
     /// It is off, and is switched on.
     #[default]

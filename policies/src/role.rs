@@ -47,7 +47,7 @@ impl ClusterState {
                 why: format!("{instance} is in epoch {}, no longer in {runs}", placed.epoch),
             };
         }
-        // A hot spare goes on into what it is told: not before the intent to tell it is committed (R1).
+        // A hot spare starts what it is told: not before the intent to tell it is committed (R1).
         let is_told = |plan: &Plan| plan.intents.iter().any(|i| matches!(i.action, Action::SetBoot { .. }));
         let takes_over = self.plan_of_node(node).filter(|plan| plan.decision.spare.as_ref() == Some(node));
         if takes_over.is_some_and(|plan| plan.decision.start != Start::PowerOn && !is_told(plan)) {
@@ -59,7 +59,7 @@ impl ClusterState {
         }
     }
 
-    /// True if a hot spare is to go on into the instance's kernel: it boots a Linux of the boot service, and the policy allows
+    /// True if a hot spare is to start the instance's kernel: it boots a Linux of the boot service, and the policy allows
     /// it the time.
     pub(crate) fn kexecs(&self, instance: &Instance, policy: &Policy) -> bool {
         if policy.takeover.kexec_max == Millis(0) {
@@ -187,7 +187,7 @@ pub(crate) mod tests {
         assert_eq!(told, "must not run: web is in epoch e2, no longer in e1");
     }
 
-    /// `DOCUMENTS` with `s1` as a hot spare and an image that a running Linux can go on into.
+    /// `DOCUMENTS` with `s1` as a hot spare and an image that a running Linux can start by kexec.
     fn hot() -> String {
         let linux = "disk = { linux = { kernel = \"http://h/{instance}\" } }, ram = { linux = { kernel = \"http://h/{node}\" } }";
         let text = DOCUMENTS.replace("disk = { san = { uri = \"iscsi:h:::1:{initiator}\" } }", linux);

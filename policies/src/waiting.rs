@@ -190,7 +190,7 @@ pub enum Waiting {
         /// How long it has from the interrupt on.
         max: Millis,
     },
-    /// The hot spare was not heard in time after it was told to go on into the instance.
+    /// The hot spare was not heard in time after it was told to start the instance.
     StartsCold {
         node: NodeId,
         epoch: Epoch,

@@ -97,7 +97,7 @@ pub(super) fn program(name: &str) -> Option<PathBuf> {
     SEARCHED.into_iter().map(|directory| Path::new(directory).join(name)).find(|path| path.exists())
 }
 
-/// `/run` goes on into the system.
+/// `/run` is handed over to the system.
 fn tell_the_system() -> io::Result<()> {
     put(PID_FILE, std::process::id().to_string())?;
     for unit in REPLACED {

@@ -81,7 +81,7 @@ pub const INTERESTING: [&str; 15] = [
     "a client reads the newest state",
     "a failover begins during a backup",
     "a failover is done",
-    "a hot spare goes on into the instance",
+    "a hot spare starts the instance",
     "a hot spare is started cold",
     "a node is fenced that a minority still hears",
     "a node is fenced without an instance to move",

@@ -24,7 +24,7 @@ impl Checker for Record {
                 scene.sometimes("a failover is done");
             }
             if LastTakeover::of(plan).is_some_and(|takeover| takeover.start == Start::Kexec) {
-                scene.sometimes("a hot spare goes on into the instance");
+                scene.sometimes("a hot spare starts the instance");
             }
         }
         Ok(())

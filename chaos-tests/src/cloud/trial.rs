@@ -80,7 +80,7 @@ const STEPS: [&str; 5] = [": power off ", ": revoke ", ": attach ", ": attach VI
 
 impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.to_possible_value().as_ref().map_or("", |value| value.get_name()))
+        f.pad(&crate::command::word(self))
     }
 }
 

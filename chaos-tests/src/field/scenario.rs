@@ -82,10 +82,8 @@ impl Scenario {
     /// Its name on the command line, and what is done.
     pub fn describe(self) -> (String, String) {
         use clap::ValueEnum;
-        let value = self.to_possible_value();
-        let name = value.as_ref().map_or_else(String::new, |value| value.get_name().to_owned());
-        let help = value.and_then(|value| value.get_help().map(ToString::to_string));
-        (name, help.unwrap_or_default())
+        let help = self.to_possible_value().and_then(|value| value.get_help().map(ToString::to_string));
+        (crate::command::word(&self), help.unwrap_or_default())
     }
 
     /// What it is built on.

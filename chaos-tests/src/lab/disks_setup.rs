@@ -81,13 +81,11 @@ pub(super) fn install(
         at::instance_mac(1),
         at::instance(1)
     );
-    let generator =
-        generator.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default();
     let mut build = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("lab/debian/build"));
     build
         .arg(lab.with_file_name("debian"))
         .args([agent, &config])
-        .args([generator, args])
+        .args([crate::command::word(&generator), args])
         .arg(disk_file(lab, 1));
     run(&mut build, None)
 }

@@ -73,7 +73,7 @@ pub enum Trial {
 
 impl fmt::Display for Trial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(self.to_possible_value().as_ref().map_or("", |value| value.get_name()))
+        f.pad(&crate::command::word(self))
     }
 }
 
@@ -310,7 +310,7 @@ fn diagnosed(intent: &Intent) -> Vec<String> {
     }
 }
 
-/// A spare that waits goes on into the instance's kernel, and its firmware has no part in it.
+/// A spare that waits starts the instance's kernel, and its firmware has no part in it.
 async fn hot(lab: &mut Lab, strike: Trial) -> Result<String, DemoError> {
     let spare = lab.warm().await?;
     let before = lab.console(spare)?.len();

@@ -62,7 +62,7 @@ impl Desk<'_> {
         }
     }
 
-    /// What is to start the spare now. A hot one is told to go on into the instance; if it is not heard there in time, it is
+    /// What is to start the spare now. A hot one is told to start the instance; if it is not heard there in time, it is
     /// switched off, and once that is seen and no copy of the command can arrive any more, on.
     fn start_step(&self, plan: &Plan, policy: &Policy) -> Option<Action> {
         let is_late = plan.phase == Phase::Starting

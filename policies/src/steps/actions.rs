@@ -84,7 +84,7 @@ impl ClusterState {
     }
 
     /// Everything that gives the spare the instance's volumes, networks and boot source. A hot one that is told its boot source
-    /// goes on into it at once, so there that belongs to its start.
+    /// starts it at once, so there that belongs to its start.
     pub fn move_actions(&self, plan: &Plan) -> Vec<Action> {
         let spare = plan.decision.spare.as_ref().and_then(|spare| self.nodes.get(spare));
         let (Some(spare), Some(record)) = (spare, self.carried(plan)) else { return vec![] };

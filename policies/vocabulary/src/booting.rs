@@ -35,7 +35,7 @@ impl fmt::Display for Booting {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "role")]
 pub enum BootRole {
-    /// It boots this, or goes on into it if it waited.
+    /// It boots this, or starts it by kexec if it waited.
     Boots(Booting),
     /// It boots a system in which it waits for an instance: it is a hot spare.
     Stands {

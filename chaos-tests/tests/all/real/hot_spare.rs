@@ -1,6 +1,6 @@
 //! Spares that are machines (QEMU's): firmware, iPXE, the boot service, a kernel, the agent, kexec, and a watchdog, all real.
 //!
-//! Why it exists: whether a running kernel goes on into the instance's, and whether a watchdog that the agent feeds no more
+//! Why it exists: whether a running kernel starts the instance's, and whether a watchdog that the agent feeds no more
 //! resets the machine, shows only on one. What it never does: leave its own network namespace; there 10.0.2.2 is us, as
 //! QEMU's user network has it for its guests.
 
@@ -29,7 +29,7 @@ const HEARD_WITHIN: Millis = Millis::secs(6);
 const INSIDE: &str = "HA_TEST_INSIDE";
 
 #[test]
-fn a_hot_spare_goes_on_into_the_instance_and_a_cold_one_starts_and_fences_itself() {
+fn a_hot_spare_starts_the_instance_and_a_cold_one_starts_and_fences_itself() {
     if std::env::var_os(INSIDE).is_some() {
         tokio::runtime::Runtime::new().unwrap().block_on(story());
         return;

@@ -6,7 +6,7 @@ use policies::*;
 
 /// From power-on to the first heartbeat.
 const BOOT: u64 = 3_000;
-/// From a hot spare's farewell to the first heartbeat of the system that it goes on into.
+/// From a hot spare's farewell to the first heartbeat of the system that it starts.
 const KEXEC: u64 = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub(super) struct Machine {
     pub(super) claims_off: bool,
     /// False: it stays dark when it is switched on.
     pub(super) boots: bool,
-    /// False: it stays dark when it goes on into another kernel.
+    /// False: it stays dark when it starts another kernel.
     pub(super) kexecs: bool,
     pub(super) has_agent: bool,
     /// Without an agent: its service is asked, not its kernel.
@@ -199,7 +199,7 @@ impl Machine {
         self.boots.then_some((BOOT, self.starts))
     }
 
-    /// The farewell of a hot spare that goes on into another kernel.
+    /// The farewell of a hot spare that starts another kernel.
     pub(super) fn farewell(&self, action: &Action, now: u64) -> Option<Heartbeat> {
         let leaves = matches!(action, Action::SetBoot { .. }) && self.waits_hot();
         leaves.then(|| Heartbeat { last_gasp: Some(LastGasp::Shutdown), ..self.heartbeat(now) })
