@@ -141,6 +141,13 @@ impl ClusterState {
         let provider = self.providers.get(provider).ok_or_else(|| not_there("provider", provider))?;
         let served = provider.kind.boot_service().map(|(_, images)| images.get(image));
         let why = match (&provider.kind, served) {
+            // Members of the first release refuse it.
+            (ProviderKind::Openstack { .. }, _) if self.level.is_first() => {
+                format!(
+                    "standby: provider {} must be of kind `boot` until all members are upgraded",
+                    provider.name
+                )
+            }
             (ProviderKind::Openstack { deployments, .. }, _) if !deployments.contains_key(image) => {
                 format!("standby: provider {} has no deployment {image}", provider.name)
             }

@@ -246,6 +246,21 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn a_cloud_deploys_no_standby_image_while_members_of_the_first_release_could_disagree() {
+        let text = r#"
+            node = [{ name = "s1", agent_key = "k", standby = { provider = "cloud", image = "ram" } }]
+            [[provider]]
+            name = "cloud"
+            kind = "openstack"
+            keystone = "http://127.0.0.1:1/v3"
+            user = { by = "password", name = "ha", project = "service" }
+            secret = "s"
+            deployments.ram.instance_info = { boot_iso = "http://127.0.0.1:1/ram.iso" }"#;
+        let why = described(text).unwrap_err();
+        assert!(why.contains("until all members are upgraded"), "{why}");
+    }
+
+    #[test]
     fn a_standby_image_that_could_not_be_waited_in_is_refused_when_it_is_described() {
         described(&hot()).unwrap();
         refused(

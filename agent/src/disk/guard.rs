@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
-use vocabulary::{Bytes, CopyStage, DiskAnswer, DiskOrders, DiskReport, Epoch, Mirror, NodeId};
+use vocabulary::{Bytes, CopyStage, DiskAnswer, DiskOrders, DiskReport, Epoch, Mirror, NodeId, VolumeId};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How often the kernel is asked about the two halves, which costs a process.
@@ -39,7 +39,8 @@ const BOOT_FILES_EVERY: Duration = Duration::from_secs(30);
 pub struct Guard {
     leader: Leader,
     initiator: Initiator,
-    login_asked: Option<Instant>,
+    /// For which volume the leader was last asked how to log in, and when.
+    login_asked: Option<(VolumeId, Instant)>,
     log: Log,
     node: NodeId,
     orders: DiskOrders,
@@ -185,14 +186,20 @@ impl Guard {
     }
 
     fn volume(&mut self) -> io::Result<Option<Disk>> {
+        // An instance that was deleted and described again gets another volume.
+        if self.login_asked.take_if(|(volume, _)| self.orders.volume.as_ref() != Some(volume)).is_some() {
+            self.initiator.address = None;
+        }
         let has_failed = self.initiator.address.is_none() || self.initiator.refusal.is_some();
-        let is_due = self.login_asked.is_none_or(|at| at.elapsed() >= LOGIN_AGAIN);
+        let is_due = self.login_asked.as_ref().is_none_or(|(_, at)| at.elapsed() >= LOGIN_AGAIN);
         // It may take seconds, so never while writes could be waiting for leave.
-        if self.orders.volume.is_some() && has_failed && is_due && !self.is_attached() {
+        if let Some(volume) =
+            self.orders.volume.clone().filter(|_| has_failed && is_due && !self.is_attached())
+        {
             if let Err(error) = self.leader.login().and_then(|login| self.initiator.aim(login)) {
                 self.initiator.refusal = Some(error.to_string());
             }
-            self.login_asked = Some(Instant::now());
+            self.login_asked = Some((volume, Instant::now()));
             self.shared
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
@@ -334,10 +341,12 @@ impl Guard {
 
     fn attach(&mut self, volume: &Disk) -> io::Result<()> {
         self.devices.use_volume(volume)?;
-        if self.content == Content::Mirrored {
+        let is_tracked = self.content == Content::Mirrored;
+        // Of a volume that was never whole, the bitmap says nothing.
+        if is_tracked && self.orders.was_whole {
             return self.devices.switch(Table::Both);
         }
-        self.local.iter().chain([volume]).try_for_each(Disk::forget_mirror)?;
+        self.local.iter().filter(|_| !is_tracked).chain([volume]).try_for_each(Disk::forget_mirror)?;
         self.devices.switch(Table::ToVolume)
     }
 
