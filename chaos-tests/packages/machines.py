@@ -59,7 +59,7 @@ class Machine:
         self.process, self.is_hung = None, False
         self.power = threading.RLock()
         # Without a systemd outside, each container needs a cgroup made for it.
-        self.cgroups = [own / f"ha-test-{os.stat('/proc/self/ns/pid').st_ino}-{name}" for own in own_cgroups()]
+        self.cgroups = [own / f"ha-test-{os.urandom(4).hex()}-{name}" for own in own_cgroups()]
         sh(f"""mkdir -p {self.dir}/{{root,upper,work}}; cd {self.dir}
             mount -t overlay none -o lowerdir={work}/debian12,upperdir=upper,workdir=work root; cd root
             ip address add {address}/32 dev lo
