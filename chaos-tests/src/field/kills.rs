@@ -71,6 +71,11 @@ pub(super) async fn leader_stopped_past_its_lease(scene: &mut Scene<'_>) -> Resu
     let pause = scene.await_failover().await?;
     let next = scene.other_leader(leader).await?;
     let (victim, _) = scene.victim()?;
+    // Or the new leader would switch it off, as any quarantined node that is on.
+    let path = format!("/v1/nodes/{victim}/maintenance");
+    let body = serde_json::json!({ "on": true, "reason": "to be cleaned" });
+    let ordered = scene.client(next)?.order::<serde_json::Value>(reqwest::Method::POST, &path, &body).await;
+    ordered.map_err(|error| DemoError::Unexpected(format!("maintenance of {victim}: {error}")))?;
     scene.strike(&victim, Fault::PowerOn).await?;
     let what = format!("{victim} to run");
     let before = scene.look_for(&what, async || runs(scene, &victim).await).await?;
