@@ -480,7 +480,8 @@ async fn a_backup_is_made_of_a_volume_that_somebody_has() {
         assert_eq!(is_done(&outcome), face == CLOUD, "{outcome:?}");
     }
     let told = Device::start(Face::Exec, Script::Obey).await;
-    assert!(is_done(&run(&told, &actions().remove(6), 7, &Always, PATIENCE).await));
+    let outcome = run(&told, &actions().remove(6), 7, &Always, PATIENCE).await;
+    assert!(is_done(&outcome), "{outcome:?}");
     let wish = r#""wish":{"want":"backup","volume":"v1","name":"ha-b7","keep":2}"#;
     assert!(told.told().contains(wish), "not the wish that a program knows that copies: {}", told.told());
 }

@@ -2,8 +2,8 @@
 
 use super::{Device, Face, Script};
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use tempfile::TempDir;
 
@@ -25,9 +25,10 @@ hang() { sleep 3600 & echo $! >child; wait; }
 pub(super) fn device(script: Option<Script>) -> Device {
     let programs = TempDir::new().unwrap();
     if let Some(script) = script {
-        let file = programs.path().join("device");
-        fs::write(&file, [BEGIN, &manners(script)].concat()).unwrap();
-        fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
+        // Linux runs no file that is open for writing, and a child that another test forks meanwhile would inherit ours.
+        let (source, file) = (programs.path().join("source"), programs.path().join("device"));
+        fs::write(&source, [BEGIN, &manners(script)].concat()).unwrap();
+        assert!(Command::new("install").args([source, file]).status().unwrap().success());
     }
     Device {
         face: Face::Exec,
