@@ -10,6 +10,7 @@ use crate::ids::{AttachmentId, NodeUuid, SnapshotId, VolumeId};
 use crate::session::{Ask, Cloud};
 use crate::version::Microversion;
 use reqwest::Method;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -289,9 +290,17 @@ impl<'a> Volumes<'a> {
         attachment: &AttachmentId,
         deadline: Instant,
     ) -> Result<Attachment, CallError> {
-        let ask =
-            ask(Method::GET, &["attachments", attachment.as_str()], format!("read attachment {attachment}"));
-        self.0.read(ask, deadline).await.map(|it: OneAttachment| it.attachment)
+        self.read_attachment(attachment, deadline).await.map(|it: OneAttachment| it.attachment)
+    }
+
+    async fn read_attachment<T: DeserializeOwned>(
+        &self,
+        id: &AttachmentId,
+        deadline: Instant,
+    ) -> Result<T, CallError> {
+        self.0
+            .read(ask(Method::GET, &["attachments", id.as_str()], format!("read attachment {id}")), deadline)
+            .await
     }
 
     /// Reads where an attachment leads, with the secret for it. `None` unless it is connected over iSCSI.
@@ -303,10 +312,8 @@ impl<'a> Volumes<'a> {
         attachment: &AttachmentId,
         deadline: Instant,
     ) -> Result<Option<(IscsiTarget, Option<Chap>)>, CallError> {
-        let ask =
-            ask(Method::GET, &["attachments", attachment.as_str()], format!("read attachment {attachment}"));
         // Untyped, or the error for a wrong type would quote the secret.
-        let answer: Value = self.0.read(ask, deadline).await?;
+        let answer: Value = self.read_attachment(attachment, deadline).await?;
         let Some(info) = answer.pointer("/attachment/connection_info") else { return Ok(None) };
         let text = |key| Some(info.get(key)?.as_str()?.to_owned());
         let chap =
