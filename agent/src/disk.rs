@@ -10,6 +10,8 @@ mod iscsi;
 mod label;
 mod layout;
 mod mirror;
+mod nbd;
+mod offer;
 pub mod rules;
 pub mod settings;
 pub(crate) mod spare;

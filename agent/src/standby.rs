@@ -56,6 +56,8 @@ pub enum Trouble {
     },
     #[error("cannot load the kernel of {name}")]
     Load { name: String, source: io::Error },
+    #[error("cannot offer the old disk")]
+    Offer(#[source] io::Error),
 }
 
 pub struct Standby<T> {
@@ -164,6 +166,13 @@ impl<T: FnMut(News) -> bool + Send + 'static> Standby<T> {
                 News::Said(format!("{told}: loaded"))
             }
             BootRole::Halts { why } => News::Halt(why),
+            BootRole::Offers { .. } => {
+                let tell = &mut self.tell;
+                self.spare.offer(&mut |line| _ = tell(News::Said(line))).map_err(Trouble::Offer)?;
+                // An offer to another host has the same role.
+                self.known = None;
+                News::Said("the offer of the old disk has ended".to_owned())
+            }
             BootRole::Stands { image, prepares: None, .. } => News::Said(match self.foresee(&image) {
                 Ok(()) => told,
                 Err(why) => format!("{told}; preloading failed: {}", vocabulary::causes(&why)),

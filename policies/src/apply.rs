@@ -66,7 +66,7 @@ pub(crate) fn instance_key(instance: &InstanceId) -> String {
 pub(crate) fn plan_keys(plan: &Plan) -> Vec<String> {
     let mut keys = vec![format!("failover/{}", plan.id), node_key(&plan.decision.from)];
     keys.extend(plan.decision.instance.as_ref().map(instance_key));
-    keys.extend(plan.decision.spare.as_ref().map(node_key));
+    keys.extend(plan.decision.other_node().map(node_key));
     keys
 }
 
@@ -195,8 +195,11 @@ impl ClusterState {
             Command::Adopt { instance, node, epoch, reason } => {
                 self.adopt(story, (instance, node, *epoch), &Order::new(by, reason, story.at))?;
             }
-            Command::Restore { instance, backup, reason } => {
-                self.restore(story, instance, *backup, Order::new(by, reason, story.at))?;
+            Command::Restore { instance, backup, in_place, reason } => {
+                self.restore(story, instance, *backup, *in_place, Order::new(by, reason, story.at))?;
+            }
+            Command::OfferDisk { node, to, reason } => {
+                self.offer_disk(story, node, *to, Order::new(by, reason, story.at))?;
             }
             Command::Disk { node, report } => self.take_disk_report(story, node, report)?,
             Command::Access(change) => Arc::make_mut(&mut self.access).change(story, by, change)?,
@@ -323,6 +326,7 @@ impl ClusterState {
                 record.state = NodeState::Spare;
                 record.verdict = Verdict::Unknown;
                 record.withheld = None;
+                record.old_disk = None;
                 story.tell(
                     &[node_key(node)],
                     "node_cleaned",
@@ -491,7 +495,7 @@ impl ClusterState {
                 }
                 let spare = self.node(spare)?;
                 spare.no_drill()?;
-                if spare.state != NodeState::Spare {
+                if spare.state != NodeState::Spare && !(decision.is_in_place() && self.stays(record)) {
                     return Err(wrong_state(spare, "spare"));
                 }
                 let max = u64::MAX;
@@ -508,7 +512,7 @@ impl ClusterState {
         let record = self.node_mut(&decision.from)?;
         record.withheld = None;
         record.approved = None;
-        if let Some(spare) = &decision.spare {
+        if let Some(spare) = decision.other_node() {
             self.node_mut(spare)?.state = NodeState::Reserved { plan: id };
         }
         let plan = Plan {
@@ -523,6 +527,9 @@ impl ClusterState {
             entered: vec![(Phase::Reserved, story.at)],
         };
         let text = match (&decision.instance, &decision.spare) {
+            (Some(instance), Some(spare)) if decision.is_in_place() => {
+                format!("failover {id}: {instance} is restored in place on {spare}")
+            }
             (Some(instance), Some(spare)) => {
                 format!(
                     "failover {id}: {instance} moves from {} to {spare} ({})",
@@ -565,6 +572,8 @@ impl ClusterState {
         let carried = self.carried(plan).or(instance).map(|record| &*record.instance);
         let proof = prove(plan, &from.node, carried, &policy.policy, tried, vouched)
             .map_err(|missing| Rejected::NotProven { plan: id, missing })?;
+        let is_in_place = plan.decision.is_in_place();
+        let old_disk = instance.and_then(|record| OldDisk::of(record, plan.decision.rollback.as_ref()));
         let (from, spare) = (plan.decision.from.clone(), plan.decision.spare.clone());
         let (instance, epoch) = (plan.decision.instance.clone(), plan.epoch);
         let strike = (plan.decision.cause != Cause::Ordered).then_some(story.at);
@@ -580,7 +589,13 @@ impl ClusterState {
             format!("failover {id}: {from} is fenced: {proof}"),
         );
         let record = self.node_mut(&from)?;
-        record.state = NodeState::Quarantined { plan: id, proof, unclean: None };
+        if is_in_place {
+            // An instance that was shut down is about to run.
+            record.maintenance.take_if(|order| order.pause.is_some());
+        } else {
+            record.state = NodeState::Quarantined { plan: id, proof, unclean: None };
+            record.old_disk = old_disk.or(record.old_disk.take());
+        }
         record.fence_order = None;
         record.confirmed_off = None;
         record.withheld = None;

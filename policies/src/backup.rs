@@ -7,7 +7,7 @@
 
 use crate::apply::{Story, instance_key, node_key, not_there};
 use crate::command::Rejected;
-use crate::state::{Backup, ClusterState, Evacuation, InstanceRecord, Order};
+use crate::state::{Backup, ClusterState, Evacuation, InstanceRecord, NodeState, Order};
 use serde_json::json;
 use vocabulary::words::*;
 use vocabulary::{Action, SnapshotName, Volume};
@@ -134,12 +134,13 @@ impl ClusterState {
         Ok(())
     }
 
-    /// Orders a move to a spare that starts from a backup. Only the storage knows whether it still has that: ask it first.
+    /// Orders a failover that starts from a backup. Only the storage knows whether it still has that: ask it first.
     pub(crate) fn restore(
         &mut self,
         story: &mut Story,
         name: &InstanceId,
         backup: BackupId,
+        in_place: bool,
         order: Order,
     ) -> Result<(), Rejected> {
         let record = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
@@ -159,6 +160,8 @@ impl ClusterState {
             Some("it has no volumes to restore".to_owned())
         } else if record.backups.iter().any(is_partial) {
             Some(format!("backup {backup} is incomplete; choose another from `hactl instance show {name}`"))
+        } else if let Some(why) = self.cannot_stay(record).filter(|_| in_place) {
+            Some(format!("cannot restore it in place, because {why}; restore it on a spare"))
         } else {
             record.backing_up().map(|it| format!("backup {} is in progress; wait for it to finish", it.id))
         };
@@ -169,12 +172,30 @@ impl ClusterState {
         story.tell(
             &[what, node_key(&node)],
             "restore_requested",
-            json!({ "by": by, "instance": name, "node": node, "backup": backup, "reason": reason }),
+            json!({ "by": by, "instance": name, "node": node, "backup": backup, "in_place": in_place, "reason": reason }),
             format!("{by} requested a restore of {name} from backup {backup}: {reason}"),
         );
         self.node_mut(&node)?.withheld = None;
         let record = self.instances.get_mut(name).ok_or_else(|| not_there("instance", name))?;
-        record.evacuate = Some(Evacuation { order, shutdown: None, restore: Some(backup) });
+        record.evacuate = Some(Evacuation { restore: Some(backup), in_place, ..Evacuation::new(order) });
         Ok(())
+    }
+
+    /// True if it is to be restored in place. Should its node be fenced first, it is restored on a spare.
+    pub(crate) fn stays(&self, record: &InstanceRecord) -> bool {
+        record.evacuate.as_ref().is_some_and(|order| order.in_place) && self.cannot_stay(record).is_none()
+    }
+
+    fn cannot_stay(&self, record: &InstanceRecord) -> Option<&'static str> {
+        let home = self.nodes.get(&record.node)?;
+        let is_in_service = matches!(home.state, NodeState::Active { .. }) && home.fence_order.is_none();
+        let lacks_image = record.instance.disk.is_some() && home.node.standby.is_none();
+        let obstacles = [
+            (!is_in_service, "its node is fenced, or about to be"),
+            (home.node.fencing.is_empty(), "its node has no fence device"),
+            (home.cloud().is_some(), "a cloud manages its node"),
+            (lacks_image, "its node has no `standby` image"),
+        ];
+        obstacles.into_iter().find_map(|(is_so, why)| is_so.then_some(why))
     }
 }

@@ -8,6 +8,7 @@ use crate::policy::{
 };
 use crate::values::Values;
 use crate::waiting::Waiting;
+use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use vocabulary::words::*;
@@ -198,7 +199,16 @@ pub enum Command {
     /// Keep what is on an instance's volumes now, each as a snapshot, once. Each volume is an operation.
     Backup { instance: InstanceId, reason: String },
     /// Move an instance to a spare as with `Evacuate`, and put its volumes back to a backup on the way.
-    Restore { instance: InstanceId, backup: BackupId, reason: String },
+    Restore {
+        instance: InstanceId,
+        backup: BackupId,
+        /// Its own node takes the place of the spare.
+        #[serde(default)]
+        in_place: bool,
+        reason: String,
+    },
+    /// Switch a quarantined node on, so that one host can read its old disk (`old_disk.rs`).
+    OfferDisk { node: NodeId, to: IpAddr, reason: String },
     /// What the guard of a node's local disk sees (`disk_copy.rs`).
     Disk { node: NodeId, report: DiskReport },
     /// Switch a free spare on, wait until it answers, and switch it off.
@@ -485,6 +495,7 @@ impl Command {
             | Command::Retire { .. }
             | Command::Backup { .. }
             | Command::Restore { .. }
+            | Command::OfferDisk { .. }
             | Command::Disk { .. }
             | Command::TookOver { .. }
             | Command::Lead { .. } => false,

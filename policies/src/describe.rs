@@ -37,6 +37,7 @@ impl NodeRecord {
             found: None,
             wirings: vec![],
             drill: None,
+            old_disk: None,
         }
     }
 }

@@ -54,7 +54,8 @@ impl ClusterState {
             return DiskAnswer::Waits(format!("there is no node {node}"));
         };
         let Some(record) = self.served_by(home) else {
-            return DiskAnswer::Halts(format!("{node} is {}", home.state));
+            let halts = || DiskAnswer::Halts(format!("{node} is {}", home.state));
+            return home.offered_to().map_or_else(halts, DiskAnswer::Offers);
         };
         let copy = record.copy.as_deref();
         DiskAnswer::Runs(DiskOrders {

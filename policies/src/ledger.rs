@@ -118,6 +118,11 @@ impl ClusterState {
                 (vec![instance_key(&instance)], format!("backup {id}: {action}"))
             }
         };
+        if let Action::PowerOff { node, .. } = action
+            && self.node(node)?.offered_to().is_some()
+        {
+            self.node_mut(node)?.end_offer();
+        }
         story.tell(&about, "step_begun", values, format!("{event} ({token})"));
         Ok(())
     }

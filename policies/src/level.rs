@@ -33,6 +33,7 @@ impl Command {
             | Command::Adopt { .. }
             | Command::Access(_)
             | Command::Restore { .. }
+            | Command::OfferDisk { .. }
             | Command::Disk { .. }
             | Command::Retire { .. } => Level::PROOFS,
             Command::Note { .. }

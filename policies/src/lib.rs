@@ -43,6 +43,7 @@ mod ledger;
 mod level;
 mod means;
 mod memory;
+mod old_disk;
 mod orders;
 mod pace;
 mod pieces;

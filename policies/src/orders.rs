@@ -71,7 +71,7 @@ impl ClusterState {
         plan.stuck = None;
         story.tell(&plan_keys(plan), "failover_cancelled", json!({ "failover": id }), text);
         let decision = plan.decision.clone();
-        if let Some(record) = decision.spare.and_then(|spare| self.nodes.get_mut(&spare)) {
+        if let Some(record) = decision.other_node().and_then(|spare| self.nodes.get_mut(spare)) {
             record.state = NodeState::Spare;
         }
         if let Some(record) = decision.instance.and_then(|instance| self.instances.get_mut(&instance)) {
@@ -126,7 +126,7 @@ impl ClusterState {
                 }
                 let record =
                     self.instances.get_mut(instance).ok_or_else(|| not_there("instance", instance))?;
-                record.evacuate = Some(Evacuation { order: order(reason), shutdown: None, restore: None });
+                record.evacuate = Some(Evacuation::new(order(reason)));
                 let node = record.node.clone();
                 let about = [instance_key(instance), node_key(&record.node)];
                 story.tell(
@@ -164,8 +164,8 @@ impl ClusterState {
                     text,
                 );
                 if let Some(record) = self.instances.get_mut(&instance) {
-                    let (order, shutdown) = (order(reason), Some(*shutdown));
-                    record.evacuate = Some(Evacuation { order, shutdown, restore: None });
+                    record.evacuate =
+                        Some(Evacuation { shutdown: Some(*shutdown), ..Evacuation::new(order(reason)) });
                 }
             }
             Command::Fence { node, reason } => {
@@ -238,6 +238,7 @@ impl ClusterState {
                 };
                 let (plan, proof) = (Some(*plan), Some(proof.clone()));
                 record.state = NodeState::Cleaning { plan, order: order(reason), proof };
+                record.end_offer();
                 story.tell(
                     &[node_key(node)],
                     "released",
@@ -267,6 +268,7 @@ impl ClusterState {
             | Command::Adopt { .. }
             | Command::Access(_)
             | Command::Restore { .. }
+            | Command::OfferDisk { .. }
             | Command::Disk { .. }
             | Command::Retire { .. }
             | Command::TookOver { .. }

@@ -33,6 +33,14 @@ pub(crate) struct Choice {
     pub(crate) runners_up: Vec<(NodeId, String)>,
 }
 
+impl Choice {
+    /// The node is off after its fence, like a cold spare.
+    pub(crate) fn in_place(home: &NodeRecord) -> Choice {
+        let spare = home.node.name.clone();
+        Choice { spare, start: Start::PowerOn, risk: None, gives_up: vec![], runners_up: vec![] }
+    }
+}
+
 /// A spare as far as the choice looks at it.
 pub(crate) struct Candidate<'a> {
     pub(crate) record: &'a NodeRecord,

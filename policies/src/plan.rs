@@ -123,7 +123,7 @@ pub struct Decision {
     /// What moves; `None`: the node is only fenced.
     pub instance: Option<InstanceId>,
     pub from: NodeId,
-    /// To where; `None`: the node is only fenced.
+    /// To where; `None`: the node is only fenced. For a restore in place it is `from`.
     pub spare: Option<NodeId>,
     pub cause: Cause,
     /// What the verdict rests on.
@@ -143,6 +143,18 @@ pub struct Decision {
     /// Set if the instance goes on from an older state. The volumes then do not stop the old node, so its power must be off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
+}
+
+impl Decision {
+    /// True if the fenced node gets its instance back, and is not quarantined.
+    pub fn is_in_place(&self) -> bool {
+        self.spare.as_ref() == Some(&self.from)
+    }
+
+    /// The spare, unless it is the node that is fenced.
+    pub(crate) fn other_node(&self) -> Option<&NodeId> {
+        self.spare.as_ref().filter(|spare| **spare != self.from)
+    }
 }
 
 /// The older state that an instance goes on from.
@@ -221,7 +233,7 @@ pub struct Plan {
 impl Plan {
     /// The node that it fences, and its spare.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
-        std::iter::once(&self.decision.from).chain(&self.decision.spare)
+        std::iter::once(&self.decision.from).chain(self.decision.other_node())
     }
 
     /// True while its spare is being switched off to be switched on again.
@@ -243,7 +255,7 @@ impl Plan {
 
     /// True if this action switches the spare off.
     pub(crate) fn restarts(&self, action: &Action) -> bool {
-        matches!(action, Action::PowerOff { node, .. } if self.decision.spare.as_ref() == Some(node))
+        matches!(action, Action::PowerOff { node, .. } if self.decision.other_node() == Some(node))
     }
 
     /// The newest step by which the old node was seen off.

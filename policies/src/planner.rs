@@ -218,9 +218,11 @@ impl<'a> Desk<'a> {
         gates.extend(rollback.as_ref().map(|it| Gate { name: "data".to_owned(), found: it.to_string() }));
         let kexecs = self.state.kexecs(instance, &policy.policy);
         let wish = Wish { instance, spares: &policy.policy.spares, from, kexecs };
-        let Choice { spare, start, gives_up, runners_up, risk } =
-            choose(self.state, self.candidates(), &wish)
-                .map_err(|missing| Waiting::NoFittingSpare { missing })?;
+        let Choice { spare, start, gives_up, runners_up, risk } = match self.state.stays(record) {
+            true => Choice::in_place(from),
+            false => choose(self.state, self.candidates(), &wish)
+                .map_err(|missing| Waiting::NoFittingSpare { missing })?,
+        };
         if !gives_up.is_empty() {
             let found = format!("no spare fits without giving up {}", given_up(&gives_up));
             gates.push(Gate { name: "wishes".to_owned(), found });
@@ -318,6 +320,13 @@ impl<'a> Desk<'a> {
             },
             Phase::Moving | Phase::Starting if let Some(node) = self.second_writer(plan) => {
                 wishes.wait(Subject::Plan(plan.id), Waiting::OldNodeOn { node });
+            }
+            // Isolation does not back the power reading up here: the node gets its volumes back.
+            Phase::Moving
+                if plan.decision.is_in_place() && self.memory.is_heard(&plan.decision.from, self.now) =>
+            {
+                wishes
+                    .wait(Subject::Plan(plan.id), Waiting::StillRunning { node: plan.decision.from.clone() });
             }
             Phase::Moving => self.hand_over(plan, policy, wishes),
             Phase::Starting => self.start(plan, policy, wishes),
@@ -447,12 +456,12 @@ impl<'a> Desk<'a> {
     }
 
     /// R5, drain: a step waits for every older command of another plan that could still undo it, and for what this plan itself
-    /// has switched its spare off by.
+    /// has cut its spare off by.
     fn contradiction(&self, plan: &Plan, action: &Action) -> Option<Waiting> {
         let target = action.node();
         let planned = self.undrained(|other, intent| {
             let same_instance = other.decision.instance == plan.decision.instance;
-            (other.id != plan.id || plan.restarts(&intent.action))
+            (other.id != plan.id || plan.restarts(&intent.action) || plan.decision.is_in_place())
                 && contradicts(action, &intent.action, same_instance)
         });
         let errand =

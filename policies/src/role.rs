@@ -31,6 +31,9 @@ impl ClusterState {
             NodeState::Spare | NodeState::Reserved { .. } if record.node.standby.is_some() => {
                 return self.stands(&record.node);
             }
+            NodeState::Quarantined { .. } if record.offered_to().is_some() => {
+                return self.offers(&record.node);
+            }
             NodeState::Spare
             | NodeState::Reserved { .. }
             | NodeState::Fencing { .. }
@@ -123,6 +126,18 @@ impl ClusterState {
         }
     }
 
+    /// Without a standby image, the guard in the old disk's own RAM disk offers it.
+    fn offers(&self, node: &Node) -> BootRole {
+        match self.stands(node) {
+            BootRole::Stands { name, image, .. } => BootRole::Offers { name, image },
+            BootRole::Halts { why } => BootRole::Local { why },
+            other @ (BootRole::Boots(_)
+            | BootRole::Offers { .. }
+            | BootRole::Local { .. }
+            | BootRole::Waits { .. }) => other,
+        }
+    }
+
     /// What a hot spare will boot if the failover that has reserved it goes on.
     fn prepares(&self, node: &Node) -> Option<Booting> {
         let plan = self.plan_of_node(&node.name).filter(|plan| plan.decision.start == Start::Kexec)?;
@@ -130,6 +145,7 @@ impl ClusterState {
             BootRole::Boots(booting) => Some(booting),
             // It is said when the time has come.
             BootRole::Stands { .. }
+            | BootRole::Offers { .. }
             | BootRole::Local { .. }
             | BootRole::Waits { .. }
             | BootRole::Halts { .. } => None,

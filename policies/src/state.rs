@@ -2,11 +2,12 @@
 
 use crate::access::Access;
 use crate::command::{Documents, DrillResult, Pause, Rejected};
-use crate::plan::{Evidence, FenceProof, Intent, Older, Phase, Plan, Start, Verdict};
+use crate::plan::{Evidence, FenceProof, Intent, Older, Phase, Plan, Rollback, Start, Verdict};
 use crate::policy::Policy;
 use crate::records::{Record, Records};
 use crate::waiting::Waiting;
 use crate::window::second;
+use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -179,6 +180,18 @@ pub struct NodeRecord {
     /// Its running or last drill.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill: Option<Box<Drill>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_disk: Option<Box<OldDisk>>,
+}
+
+/// The local disk that an instance has left in a fenced node, until that is a spare again (`old_disk.rs`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OldDisk {
+    pub instance: InstanceId,
+    /// Set if the instance went on from an older state, so that this disk has writes which it has lost.
+    pub rollback: Option<Rollback>,
+    /// The host that may read it, until the node is powered off or released.
+    pub offered_to: Option<IpAddr>,
 }
 
 /// A trial start of a spare (`drill.rs`).
@@ -497,6 +510,16 @@ pub struct Evacuation {
     /// The backup that its volumes are put back to on the way.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<BackupId>,
+    /// With `restore`: it starts again on its own node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_place: bool,
+}
+
+impl Evacuation {
+    /// To a spare, at once, with its volumes as they are.
+    pub fn new(order: Order) -> Self {
+        Evacuation { order, shutdown: None, restore: None, in_place: false }
+    }
 }
 
 /// A policy and its version.

@@ -211,6 +211,8 @@ pub enum Waiting {
     QuarantinedButOn { node: NodeId },
     /// The old node may be running, and may still reach its volumes or networks; the failover pauses until it is off.
     OldNodeOn { node: NodeId },
+    /// A restore in place waits, because the old system would write onto the restored volumes.
+    StillRunning { node: NodeId },
     /// The node is quarantined, and yet something beats under its name.
     QuarantinedButAlive { node: NodeId },
 }
@@ -449,6 +451,12 @@ impl fmt::Display for Waiting {
                 write!(
                     f,
                     "paused: {node} may be running and its isolation is not proven; if it cannot be powered off from here, unplug it and run `hactl node maintenance on {node}`"
+                )
+            }
+            Waiting::StillRunning { node } => {
+                write!(
+                    f,
+                    "waiting for the heartbeats of {node} to stop; if they go on, cut its power yourself and check its BMC"
                 )
             }
             Waiting::QuarantinedButAlive { node } => {

@@ -36,7 +36,7 @@ pub fn script(role: &BootRole) -> String {
             lines.extend(initiator.iter().map(|initiator| format!("set initiator-iqn {initiator}")));
             lines.extend(boot(image));
         }
-        BootRole::Stands { image, .. } => lines.extend(boot(image)),
+        BootRole::Stands { image, .. } | BootRole::Offers { image, .. } => lines.extend(boot(image)),
         BootRole::Boots(Booting { image: None, .. }) | BootRole::Local { .. } => {
             lines.push("set ha-local 1".to_owned());
         }

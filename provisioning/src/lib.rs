@@ -118,6 +118,19 @@ pub trait Provider: Send + Sync {
         async { Err(no_census()) }
     }
 
+    /// How the holder logs in to the copy of its local disk. Changes nothing.
+    ///
+    /// # Errors
+    /// [`ProviderError`] if the storage does not say.
+    fn login(
+        &self,
+        volume: &VolumeId,
+        _holder: &str,
+        _deadline: Instant,
+    ) -> impl Future<Output = Result<VolumeLogin, ProviderError>> + Send {
+        async move { Err(no_login(volume)) }
+    }
+
     /// The pause before it is read again, after so long a wait.
     fn pause(&self, waited: Duration) -> Duration {
         carry_out::pause(waited)
@@ -265,27 +278,10 @@ impl Backend {
             }
         }
     }
+}
 
-    /// How the holder logs in to the copy of its local disk. Changes nothing.
-    ///
-    /// # Errors
-    /// [`ProviderError`] if the storage does not say.
-    pub async fn login(
-        &self,
-        volume: &VolumeId,
-        holder: &str,
-        deadline: Instant,
-    ) -> Result<VolumeLogin, ProviderError> {
-        match self {
-            Backend::Iscsi(iscsi) => iscsi.login(volume, deadline).await,
-            Backend::Openstack(cloud) => cloud.login(volume.as_str(), holder, deadline).await,
-            Backend::Rack(_)
-            | Backend::Ovsdb(_)
-            | Backend::Boot(_)
-            | Backend::Exec(_)
-            | Backend::Agent(_) => Err(storage_only(format_args!("give the address of {volume}"))),
-        }
-    }
+fn no_login(volume: &VolumeId) -> ProviderError {
+    storage_only(format_args!("give the address of {volume}"))
 }
 
 impl Provider for Backend {
@@ -319,6 +315,23 @@ impl Provider for Backend {
             Backend::Exec(exec) => exec.check(check, described, deadline).await,
             Backend::Iscsi(iscsi) => iscsi.check(check, described, deadline).await,
             Backend::Openstack(cloud) => cloud.check(check, described, deadline).await,
+        }
+    }
+
+    async fn login(
+        &self,
+        volume: &VolumeId,
+        holder: &str,
+        deadline: Instant,
+    ) -> Result<VolumeLogin, ProviderError> {
+        match self {
+            Backend::Iscsi(iscsi) => iscsi.login(volume, deadline).await,
+            Backend::Openstack(cloud) => cloud.login(volume.as_str(), holder, deadline).await,
+            Backend::Rack(_)
+            | Backend::Ovsdb(_)
+            | Backend::Boot(_)
+            | Backend::Exec(_)
+            | Backend::Agent(_) => Err(no_login(volume)),
         }
     }
 

@@ -1,15 +1,16 @@
 //! The leader's side of local disks: answers guards, and tells operators about copies (`docs/local-disks.md`).
 
+use crate::api::ApiState;
 use crate::api::answers::Attention;
 use crate::clock;
-use crate::seal::{Seal, Secret};
+use crate::runtime::Question;
 use policies::{
-    ClusterState, Command, DiskAnswer, DiskReport, InstanceRecord, NodeId, Proposal, Provider, VolumeLogin,
-    Wall, causes,
+    ClusterState, Command, DiskAnswer, DiskReport, InstanceRecord, NodeId, Proposal, VolumeLogin, Wall,
+    causes,
 };
-use provisioning::{Backend, Us};
 use raft_store::Store;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 /// For the storage to answer while a request waits.
@@ -33,23 +34,25 @@ pub async fn answer(store: &Store, node: &NodeId, report: Option<DiskReport>) ->
 }
 
 /// How the node logs in to the copy of its disk.
-pub(crate) async fn login(store: &Store, seal: &Seal, node: &NodeId) -> Result<VolumeLogin, String> {
-    let found = store.read(|state| {
+pub(crate) async fn login(state: &ApiState, node: &NodeId) -> Result<VolumeLogin, String> {
+    let found = state.store.read(|state| {
         let volume = state.disk_volume(node)?;
-        let provider = state.providers.get(&volume.provider)?;
-        let holder = state.nodes.get(node)?.node.known_to(provider)?.to_owned();
-        Some((volume.volume.clone(), provider.clone(), holder))
+        let holder = state.nodes.get(node)?.node.known_to(state.providers.get(&volume.provider)?)?;
+        Some((volume.clone(), holder.to_owned()))
     });
-    let (volume, provider, holder) = found.ok_or_else(|| format!("{node} has no volume for a local disk"))?;
-    let deadline = Instant::now() + STORAGE_MAX;
-    storage(seal, &provider)?.login(&volume, &holder, deadline).await.map_err(|error| causes(&error))
+    let (volume, holder) = found.ok_or_else(|| format!("{node} has no volume for a local disk"))?;
+    ask(state, |answer| Question::Login(volume, holder, Instant::now() + STORAGE_MAX, answer)).await
 }
 
-/// A client for one question to a provider that manages volumes.
-pub(crate) fn storage(seal: &Seal, provider: &Provider) -> Result<Backend, String> {
-    let secret = provider.kind.secret().ok_or_else(|| format!("provider {} has no secret", provider.name))?;
-    let secret = seal.open(Secret::ProviderToken(&provider.name), secret).map_err(|error| causes(&error))?;
-    Backend::from_config(&provider.kind, &secret, Us::nobody()).map_err(|error| causes(&error))
+/// Asks the storage through the runtime, which keeps a client for each provider.
+pub(crate) async fn ask<T>(
+    state: &ApiState,
+    question: impl FnOnce(oneshot::Sender<Result<T, String>>) -> Question,
+) -> Result<T, String> {
+    let (answer, answered) = oneshot::channel();
+    let gone = || "this member is starting or stopping".to_owned();
+    state.ask.send(question(answer)).await.map_err(|_| gone())?;
+    answered.await.map_err(|_| gone())?
 }
 
 /// Copies that need an operator. One that is only behind or being made stands in the coverage.

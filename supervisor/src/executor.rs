@@ -9,11 +9,12 @@ use crate::outside::Outside;
 use fencing::{Act, Look, PowerDriver, Urgency};
 use futures::future::join_all;
 use policies::{
-    Action, Check, DeviceCheck, Effect, FenceLevel, Finding, Identity, Initiators, LeaderEpoch, LogIndex,
-    Means, Millis, Outcome, Permit, Power, Provider, Refusal, Seen,
+    Action, BackupId, Check, DeviceCheck, Effect, FenceLevel, Finding, Identity, Initiators, LeaderEpoch,
+    LogIndex, Means, Millis, Outcome, Permit, Power, Provider, Refusal, Seen, SnapshotName, VolumeId,
+    VolumeLogin,
 };
-use provisioning::Provider as _;
 use provisioning::inventory::Census;
+use provisioning::{Provider as _, ProviderError, Wish};
 use raft_store::Store;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -226,6 +227,40 @@ impl<O: Outside> Executor<O> {
         async move {
             let provider = provider.map_err(|refusal| refusal.to_string())?;
             provider.census(deadline).await.map_err(|error| policies::causes(&error))
+        }
+    }
+
+    /// Asks the storage how a holder logs in to a volume. Changes nothing.
+    pub fn login(
+        &self,
+        storage: Result<Box<Provider>, Refusal>,
+        volume: VolumeId,
+        holder: String,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<VolumeLogin, String>> + Send + use<O> {
+        let provider = storage.and_then(|storage| self.outside.provider(&storage));
+        async move {
+            let provider = provider.map_err(|refusal| refusal.to_string())?;
+            provider.login(&volume, &holder, deadline).await.map_err(|error| policies::causes(&error))
+        }
+    }
+
+    /// Asks the storage whether it could put a volume back to a backup. Changes nothing.
+    pub fn restorable(
+        &self,
+        storage: Result<Box<Provider>, Refusal>,
+        volume: VolumeId,
+        backup: BackupId,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<(), String>> + Send + use<O> {
+        let provider = storage.and_then(|storage| self.outside.provider(&storage));
+        let wish = Wish::Restored { volume, name: SnapshotName::Backup(backup) };
+        async move {
+            let provider = provider.map_err(|refusal| refusal.to_string())?;
+            provider.look(&wish, deadline).await.map(drop).map_err(|error| match error {
+                ProviderError::Refused { why, .. } => why.to_string(),
+                other => policies::causes(&other),
+            })
         }
     }
 

@@ -233,6 +233,7 @@ impl Metrics {
             | Command::Retire { .. }
             | Command::Backup { .. }
             | Command::Restore { .. }
+            | Command::OfferDisk { .. }
             | Command::Disk { .. }
             | Command::TookOver { .. } => {}
         }

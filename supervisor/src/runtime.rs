@@ -21,8 +21,8 @@ use fencing::{Console, Look};
 use ha_agent::key::Key;
 use policies::watch::{Change, Limits};
 use policies::{
-    Ask, BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, Mono, NodeId, Output, Proposal,
-    ProviderId, Refusal, Report, View,
+    Ask, BackupId, BootId, Command, Engine, Input, Level, LogIndex, MemberId, Millis, Mono, NodeId, Output,
+    Proposal, ProviderId, Refusal, Report, View, Volume, VolumeLogin,
 };
 use provisioning::inventory::Census;
 use raft_store::{Store, StoreEvent, Tape};
@@ -104,6 +104,10 @@ pub enum Question {
     CheckFence(NodeId, oneshot::Sender<()>),
     /// What a cloud has, asked now and until then; or why it could not be read.
     Census(ProviderId, Instant, oneshot::Sender<Result<Census, String>>),
+    /// How a holder logs in to a volume.
+    Login(Volume, String, Instant, oneshot::Sender<Result<VolumeLogin, String>>),
+    /// Whether the storage could put a volume back to a backup.
+    Restorable(Volume, BackupId, Instant, oneshot::Sender<Result<(), String>>),
     /// What the console of a node says; nothing comes if it is not listened to here.
     Console(NodeId, oneshot::Sender<Arc<Console>>),
 }
@@ -387,6 +391,17 @@ impl<O: Outside> Loop<O> {
     }
 
     /// Whoever asked may have gone away.
+    fn reply<T: Send + 'static>(
+        &mut self,
+        to: oneshot::Sender<T>,
+        found: impl Future<Output = T> + Send + 'static,
+    ) {
+        self.work(async move {
+            drop(to.send(found.await));
+            None
+        });
+    }
+
     fn answer(&mut self, question: Question) {
         match question {
             Question::Brain(answer) => drop(answer.send(self.engine.clone())),
@@ -402,18 +417,20 @@ impl<O: Outside> Loop<O> {
             }
             Question::Census(cloud, deadline, answer) => {
                 let census = self.executor.census(self.engine.state().provider(&cloud), deadline);
-                self.work(async move {
-                    drop(answer.send(census.await));
-                    None
-                });
+                self.reply(answer, census);
+            }
+            Question::Login(Volume { provider, volume }, holder, deadline, answer) => {
+                let storage = self.engine.state().provider(&provider);
+                self.reply(answer, self.executor.login(storage, volume, holder, deadline));
+            }
+            Question::Restorable(Volume { provider, volume }, backup, deadline, answer) => {
+                let storage = self.engine.state().provider(&provider);
+                self.reply(answer, self.executor.restorable(storage, volume, backup, deadline));
             }
             Question::Power(node, deadline, answer) => {
                 let Some(record) = self.engine.state().nodes.get(&node) else { return };
                 let looks = self.executor.looks(&self.engine.state().fence_levels(&record.node), deadline);
-                self.work(async move {
-                    drop(answer.send(looks.await));
-                    None
-                });
+                self.reply(answer, looks);
             }
         }
     }

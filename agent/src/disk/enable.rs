@@ -174,7 +174,7 @@ pub fn unguarded(file: &Path) -> io::Result<()> {
             DiskAnswer::Runs(orders) if label.placed == Some((orders.instance.clone(), orders.epoch)) => {
                 orders
             }
-            DiskAnswer::Runs(_) | DiskAnswer::Halts(_) => return Ok(()),
+            DiskAnswer::Runs(_) | DiskAnswer::Halts(_) | DiskAnswer::Offers(_) => return Ok(()),
             DiskAnswer::Waits(why) => return Err(io::Error::other(why)),
         };
         if report.is_some() && !orders.was_whole && orders.stage == CopyStage::Apart {

@@ -6,7 +6,7 @@ use super::mirror::{Devices, Health, Table};
 use super::rules::{self, Content, Label, Move, Start};
 use super::start::{READY, SYSTEM, Settled};
 use super::talk::Leader;
-use super::{Log, boot_files, enable, label, put, text};
+use super::{Log, boot_files, enable, label, offer, put, text};
 use crate::watched::Watched;
 use std::io::{self, Write};
 use std::path::Path;
@@ -200,12 +200,12 @@ impl Guard {
                 self.initiator.refusal = Some(error.to_string());
             }
             self.login_asked = Some((volume, Instant::now()));
-            self.shared
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .address
-                .clone_from(&self.initiator.address);
         }
+        self.shared
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .address
+            .clone_from(&self.initiator.address);
         self.initiator.reach()
     }
 
@@ -270,6 +270,9 @@ impl Guard {
             // Stopping a running system is the cluster's job.
             Ok(DiskAnswer::Waits(why) | DiskAnswer::Halts(why)) => {
                 self.log.say(format_args!("no orders for the disk: {why}"));
+            }
+            Ok(DiskAnswer::Offers(_)) => {
+                self.log.say("no orders for the disk: power the node off to offer it");
             }
             Err(error) if report.mirror == Mirror::Stalled => {
                 self.log.say(format_args!("writes wait for the volume: {error}"));
@@ -424,6 +427,11 @@ fn wait_for_orders(leader: &mut Leader, report: Option<&DiskReport>, log: &mut L
             Ok(DiskAnswer::Halts(why)) => {
                 log.say(format_args!("powering off: {why}, so its disk must not start"));
                 log.say(format_args!("cannot power off: {}", crate::kexec::power_off()));
+            }
+            Ok(DiskAnswer::Offers(_)) => {
+                if let Err(error) = offer::serve(leader, &mut |line| log.say(line)) {
+                    log.say(error);
+                }
             }
             Ok(DiskAnswer::Waits(why)) => log.say(format_args!("waiting: {why}")),
             Err(error) => {

@@ -3,7 +3,7 @@
 use super::boot_files::{self, BootFiles};
 use super::iscsi::{self, Initiator};
 use super::talk::Leader;
-use super::{run, settings, text};
+use super::{offer, run, settings, text};
 use crate::kexec;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -28,6 +28,12 @@ pub(crate) struct Spare {
 impl Spare {
     pub(crate) fn new(config: PathBuf) -> Spare {
         Spare { config, initiator: None }
+    }
+
+    /// Lets the node's old disk be read, until the leader ends the offer.
+    pub(crate) fn offer(&self, say: &mut impl FnMut(String)) -> io::Result<()> {
+        let (config, _) = settings::read(&self.config)?;
+        offer::serve(&mut Leader::new(config.boot_services, config.node, config.key), say)
     }
 
     /// Loads the kernel for `kexec`.

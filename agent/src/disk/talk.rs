@@ -78,6 +78,10 @@ impl Leader {
         Leader { services, node, key, http: crate::standby::http() }
     }
 
+    pub(super) fn node(&self) -> &NodeId {
+        &self.node
+    }
+
     /// # Errors
     /// What each member said.
     pub fn ask(&mut self, report: Option<&DiskReport>) -> io::Result<DiskAnswer> {

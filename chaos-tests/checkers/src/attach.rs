@@ -69,6 +69,10 @@ impl Checker for Attach {
 
 /// Only the plan that the node is the spare of may give it something, and only after its proof.
 fn given(scene: &Scene, deed: &Deed) -> Result<(), String> {
+    // The checker `quarantine` judges that.
+    if scene.powers_on_in_quarantine(deed) {
+        return Ok(());
+    }
     let plans = scene.state.plans.values();
     let mut proven = plans.filter(|plan| plan.decision.spare.as_ref() == deed.node());
     match proven.any(|plan| plan.proof.is_some()) {

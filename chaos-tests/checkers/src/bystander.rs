@@ -1,6 +1,6 @@
 //! **A rightful owner is never powered off by a late command.** When a power-off takes effect at a node, no instance
 //! belongs to that node, or a plan against it is past its first intent, or the failover that gave it the instance starts it
-//! anew or has just given that up; the same holds for a system that is asked to shut down and for a kernel that is interrupted.
+//! anew, has just given that up, or has yet to start it in place; the same holds for a system that is asked to shut down and for a kernel that is interrupted.
 
 use super::{Checker, Deed, Fact, Scene};
 use policies::{Cause, NodeState, Phase, Plan};
@@ -31,6 +31,10 @@ impl Checker for Bystander {
         let restarts = |plan: &Plan| plan.decision.spare.as_ref() == Some(node) && plan.is_restarting();
         if scene.state.plan_of_node(node).is_some_and(restarts) {
             scene.sometimes("a hot spare is started cold");
+            return Ok(());
+        }
+        let is_still_off = |plan: &Plan| plan.decision.is_in_place() && plan.phase < Phase::Starting;
+        if scene.state.plan_of_node(node).is_some_and(is_still_off) {
             return Ok(());
         }
         // The failover that was restarting it has given up on it, and the next one is about to fence it.

@@ -62,6 +62,14 @@ pub struct Scene {
 }
 
 impl Scene {
+    fn powers_on_in_quarantine(&self, deed: &Deed) -> bool {
+        let Deed::PowerOn { node } = deed else { return false };
+        self.state
+            .nodes
+            .get(node)
+            .is_some_and(|it| matches!(it.state, policies::NodeState::Quarantined { .. }))
+    }
+
     /// Notes that something interesting was reached; a set of runs in which it never is tests too little.
     pub fn sometimes(&self, what: &'static str) {
         *self.sometimes.borrow_mut().entry(what).or_default() += 1;
@@ -123,13 +131,15 @@ pub const INTERESTING_INSIDE: [&str; 6] = [
 ];
 
 /// The same where instances run from local disks.
-pub const INTERESTING_WITH_DISKS: [&str; 6] = [
+pub const INTERESTING_WITH_DISKS: [&str; 8] = [
     "a node fails in mid-round",
     "a node fails while its copy is behind",
     "a node gets leave to go on alone",
     "a spare starts from a whole copy",
     "a spare starts from an older state",
     "an instance is restored from a backup",
+    "an instance is restored in place",
+    "an old disk is offered",
 ];
 
 pub trait Checker: fmt::Debug + Send {

@@ -35,7 +35,8 @@ impl Checker for Plans {
         }
         let (mut nodes, mut instances) = (BTreeSet::new(), BTreeSet::new());
         for plan in scene.state.running() {
-            for node in std::iter::once(&plan.decision.from).chain(&plan.decision.spare) {
+            for node in BTreeSet::from_iter(std::iter::once(&plan.decision.from).chain(&plan.decision.spare))
+            {
                 if !nodes.insert(node) {
                     return Err(format!("{node} takes part in two plans, one of them {}", plan.id));
                 }

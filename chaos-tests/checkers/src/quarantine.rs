@@ -1,13 +1,16 @@
 //! **A quarantined node gets nothing.** A node that is proven to be cut off is quarantined; no command that gives a node
-//! something is sent while it is; it comes back only by an operator's release. (R4, R6.)
+//! something is sent while it is; it comes back only by an operator's release. (R4, R6.) There are two exceptions, each on
+//! an operator's order: a node whose instance is restored in place is not quarantined, and one whose old disk is offered gets power.
 
-use super::{Checker, Fact, Scene};
-use policies::{Command, NodeId, NodeState, Step};
+use super::{Checker, Deed, Fact, Scene};
+use policies::{Command, InstanceId, NodeId, NodeState, Step};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
 pub(super) struct Quarantine {
     out: BTreeSet<NodeId>,
+    offered: BTreeSet<NodeId>,
+    in_place: BTreeSet<InstanceId>,
 }
 
 impl Checker for Quarantine {
@@ -19,6 +22,11 @@ impl Checker for Quarantine {
         if let Fact::Sent { deed, .. } = fact {
             let record = deed.node().and_then(|node| scene.state.nodes.get(node));
             return match record.map(|record| &record.state) {
+                Some(NodeState::Quarantined { .. }) if matches!(deed, Deed::PowerOn { node } if self.offered.contains(node)) =>
+                {
+                    scene.sometimes("an old disk is offered");
+                    Ok(())
+                }
                 Some(state @ (NodeState::Quarantined { .. } | NodeState::Cleaning { .. }))
                     if deed.gives() =>
                 {
@@ -28,12 +36,21 @@ impl Checker for Quarantine {
             };
         }
         let Some((_, proposal)) = scene.entry(fact) else { return Ok(()) };
+        match &proposal.command {
+            Command::OfferDisk { node, .. } => drop(self.offered.insert(node.clone())),
+            Command::Release { node, .. } => drop(self.offered.remove(node)),
+            Command::Restore { instance, in_place: true, .. } => drop(self.in_place.insert(instance.clone())),
+            _ => {}
+        }
         if let Command::Lead { step: Step::Place { plan, .. }, .. } = &proposal.command
             && let Some(plan) = scene.state.plans.get(plan)
         {
             let from = &plan.decision.from;
             let state = scene.state.nodes.get(from).map(|record| &record.state);
-            if !matches!(state, Some(NodeState::Quarantined { .. })) {
+            let is_ordered = plan.decision.instance.as_ref().is_some_and(|it| self.in_place.remove(it));
+            if is_ordered && plan.decision.is_in_place() {
+                scene.sometimes("an instance is restored in place");
+            } else if !matches!(state, Some(NodeState::Quarantined { .. })) {
                 return Err(format!("{from} was fenced by {}, and is {state:?}", plan.id));
             }
         }

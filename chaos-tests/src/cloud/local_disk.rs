@@ -99,7 +99,7 @@ async fn report(
         DiskAnswer::Runs(DiskOrders { epoch, version, .. }) => {
             leader.ask(Some(&DiskReport { epoch, version, size: Bytes(400 << 20), mirror, trouble: None }))
         }
-        other @ (DiskAnswer::Waits(_) | DiskAnswer::Halts(_)) => Ok(other),
+        other @ (DiskAnswer::Waits(_) | DiskAnswer::Halts(_) | DiskAnswer::Offers(_)) => Ok(other),
     };
     let look = async || {
         Ok(match as_guard(site, node, tell).await {

@@ -119,6 +119,7 @@ impl Engine {
             }
             Command::Disk { .. }
             | Command::Restore { .. }
+            | Command::OfferDisk { .. }
             | Command::ByHand { .. }
             | Command::Note { .. }
             | Command::Piece { last: false, .. }

@@ -20,6 +20,7 @@ impl Desk<'_> {
         let node = record.node.name.clone();
         let subject = Subject::Node(node.clone());
         match unclean {
+            _ if record.offered_to().is_some() => wishes.wait(subject, Waiting::Quarantined),
             _ if self.is_on_again(record, proof) => {
                 wishes.wait(subject, Waiting::QuarantinedButOn { node });
                 self.cut_again(record, wishes);

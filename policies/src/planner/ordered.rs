@@ -7,6 +7,7 @@ use crate::command::{Owner, Step};
 use crate::plan::Intent;
 use crate::policy::Policy;
 use crate::state::{InstanceRecord, NodeRecord, NodeState};
+use crate::steps::contradicts;
 use crate::steps::errand::{MAKE_VOLUME, Row};
 use crate::waiting::{Subject, Waiting};
 use vocabulary::{Action, Bearing, Doubt, Effect, Millis, Outcome, Refusal};
@@ -32,10 +33,19 @@ impl Desk<'_> {
     }
 
     pub(super) fn errands(&self, record: &NodeRecord, wishes: &mut Wishes) {
-        if record.is_ordered() {
+        if let Some(older) = self.before_offer(record) {
+            wishes.wait(Subject::Node(record.node.name.clone()), older);
+        } else if record.is_ordered() {
             let policy = self.state.policy_of_node(&record.node.name).map(|(_, it)| &it.policy);
             self.ordered(record.ordered(), &Subject::Node(record.node.name.clone()), policy, wishes);
         }
+    }
+
+    /// R5: a late copy of what fenced the node would switch it off again.
+    fn before_offer(&self, record: &NodeRecord) -> Option<Waiting> {
+        let on = &record.offered_to().and(record.open())?.intent.action;
+        let undoes = |intent: &Intent| contradicts(on, &intent.action, false);
+        self.undrained(|_, intent| undoes(intent)).or_else(|| self.undrained_errand(record, undoes))
     }
 
     /// What is to be kept of an instance's volumes: all of them at once, for what is kept of one should not be much older than

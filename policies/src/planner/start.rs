@@ -91,7 +91,7 @@ impl Desk<'_> {
         }
         let settles = Millis(policy.detection.suspect_after.0.saturating_mul(2));
         let is_settled = started.is_some_and(|on| !self.memory.ended_within(on.token, settles, self.now));
-        if plan.restart().is_some() && !is_settled {
+        if (plan.restart().is_some() || plan.decision.is_in_place()) && !is_settled {
             return None;
         }
         let is_deployed = is_settled && self.boots_from_cloud_volume(plan);

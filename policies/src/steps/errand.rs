@@ -32,7 +32,9 @@ const ROWS: &[&Row] =
 
 const POWER_ON: Row = Row {
     is: |action| matches!(action, Action::PowerOn { .. }),
-    allows: |record, _| matches!(record.state, NodeState::Spare | NodeState::Active { .. }),
+    allows: |record, _| {
+        matches!(record.state, NodeState::Spare | NodeState::Active { .. }) || record.offered_to().is_some()
+    },
     due: only_on_order,
     limit: |policy| policy.fencing.level_deadline,
 };

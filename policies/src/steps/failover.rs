@@ -36,7 +36,7 @@ enum Need {
 
 /// How long a committed step may be sent.
 enum Sent {
-    /// It reads, or cuts the old node off, which does no harm late (R6).
+    /// It reads, or cuts the old node off, which does no harm late (R6), unless that node gets the instance back.
     Always,
     InPhase,
     /// In its phase, while the row still lists it.
@@ -237,7 +237,7 @@ pub(super) fn admit(state: &ClusterState, plan: &Plan, action: &Action) -> Resul
 
 pub(super) fn wants(state: &ClusterState, plan: &Plan, effect: &Effect) -> bool {
     Row::of(plan, &effect.action).is_some_and(|row| match row.sent {
-        Sent::Always => true,
+        Sent::Always => plan.phase <= Phase::Fencing || !plan.decision.is_in_place(),
         Sent::InPhase | Sent::WhileListed | Sent::WhileNewest if plan.phase != row.phase => false,
         Sent::InPhase => true,
         Sent::WhileListed => (row.actions)(state, plan).contains(&effect.action),

@@ -47,6 +47,8 @@ pub enum BootRole {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         prepares: Option<Booting>,
     },
+    /// It is quarantined, and boots its standby image only to let its old disk be read.
+    Offers { name: String, image: Image },
     /// It boots what its firmware finds by itself.
     Local { why: String },
     /// Nothing can be said yet; it asks again.
@@ -63,6 +65,7 @@ impl fmt::Display for BootRole {
             BootRole::Stands { name, prepares: Some(booting), .. } => {
                 write!(f, "waits as a hot spare in {name}, prepares {booting}")
             }
+            BootRole::Offers { name, .. } => write!(f, "boots {name} to offer its old disk"),
             BootRole::Local { why } => write!(f, "boots by itself: {why}"),
             BootRole::Waits { why } => write!(f, "waits: {why}"),
             BootRole::Halts { why } => write!(f, "must not run: {why}"),

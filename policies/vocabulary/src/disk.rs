@@ -2,10 +2,14 @@
 
 use crate::capability::Bytes;
 use crate::words::{Epoch, InstanceId, LogIndex, VolumeId};
+use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 /// What a copy's volume has beyond the size of the disk: room for the kernel and RAM disk that a spare starts.
 pub const BOOT_AREA: Bytes = Bytes(512 << 20);
+
+/// Where a quarantined node serves its old disk: the port that IANA has assigned to NBD.
+pub const OFFER_PORT: u16 = 10809;
 
 /// What the log says about a copy. Only in `Apart` may the node acknowledge a write that the volume lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,4 +99,6 @@ pub enum DiskAnswer {
     Waits(String),
     /// The node has no instance, so its disk must not be started.
     Halts(String),
+    /// The same, but the host at this address may read the disk.
+    Offers(IpAddr),
 }

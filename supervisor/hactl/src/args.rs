@@ -11,7 +11,9 @@ mod user;
 
 pub(crate) use instance::{ColdStart, InstanceVerb};
 pub(crate) use inventory::{Export, Import, NodeSet, Writing};
-pub(crate) use node::{NodeAdd, NodeDelete, NodeRelease, OnOff, PowerOn, PowerOrder, PowerVerb};
+pub(crate) use node::{
+    NodeAdd, NodeDelete, NodeOfferDisk, NodeRelease, OnOff, PowerOn, PowerOrder, PowerVerb,
+};
 pub(crate) use openstack::OpenstackVerb;
 pub(crate) use order::OrderVerb;
 pub(crate) use policy::PolicyVerb;
@@ -445,6 +447,14 @@ pub(crate) enum NodeVerb {
         after_help = "Example:\n  hactl node nmi node-3 --reason 'hangs, we want the dump' --wait\n  hactl node nmi node-3 --reason 'hangs' --yes node-3"
     )]
     Nmi(PowerOrder),
+    /// Read the local disk of a quarantined node over the network.
+    ///
+    /// Powers the node on without starting its system. It serves the disk read-only over NBD (port 10809), to one host,
+    /// until `node power off` or `node release`.
+    #[command(
+        after_help = "Example:\n  hactl node offer-disk node-3 --to 192.0.2.7 --reason 'recover the last orders' --wait"
+    )]
+    OfferDisk(NodeOfferDisk),
 }
 
 #[derive(Debug, Subcommand)]

@@ -1,8 +1,8 @@
 //! Carries out one verb: a request, an answer, a screen.
 
 use crate::args::{
-    AsTenant, Cli, DebugVerb, FailoverVerb, InstanceVerb, MemberVerb, NodeDelete, NodeRelease, NodeVerb,
-    OnOff, PowerOn, PowerOrder, PowerVerb, Verb, Watch,
+    AsTenant, Cli, DebugVerb, FailoverVerb, InstanceVerb, MemberVerb, NodeDelete, NodeOfferDisk, NodeRelease,
+    NodeVerb, OnOff, PowerOn, PowerOrder, PowerVerb, Verb, Watch,
 };
 use crate::clouds_yaml::Places;
 use crate::console;
@@ -294,6 +294,12 @@ impl Session {
             NodeVerb::Release(release) => self.release(release).await,
             NodeVerb::Console(console) => console::attach(&self.client, "nodes", &console).await,
             NodeVerb::Power(verb) => self.power(verb).await,
+            NodeVerb::OfferDisk(NodeOfferDisk { name, to, reason, wait }) => {
+                let order = self
+                    .commit(&path(&name, "offer-disk"), &supervisor::api::Offering { to, reason })
+                    .await?;
+                self.wait_for_hand(wait.wait, order, &name).await
+            }
             NodeVerb::Nmi(PowerOrder { name, reason, yes, wait }) => {
                 let warning = "Its kernel will crash, and its instance will fail over";
                 self.confirm_node(&name, yes, warning).await?;
@@ -382,14 +388,15 @@ impl Session {
                 let order = self.commit(&path, &Reason { reason }).await?;
                 self.wait_for_backup(wait.wait, order, &name).await
             }
-            InstanceVerb::Restore { name, backup, reason, yes, wait } => {
+            InstanceVerb::Restore { name, backup, in_place, reason, yes, wait } => {
                 self.confirm_name(
                     &name,
                     yes,
                     "Its node will be fenced, and all that was written after the backup is lost",
                 )?;
                 let path = format!("/v1/instances/{}/restore", segment(&name));
-                let order = self.commit(&path, &supervisor::api::Restoring { backup, reason }).await?;
+                let order =
+                    self.commit(&path, &supervisor::api::Restoring { backup, in_place, reason }).await?;
                 self.wait_for_evacuation(wait.wait, order, &name).await
             }
             InstanceVerb::Shutdown(order) => self.shut_down_instance(order).await,

@@ -84,6 +84,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("node list", Answer("get", "/v1/nodes")),
     ("node maintenance", Answer("post", "/v1/nodes/{name}/maintenance")),
     ("node nmi", Answer("post", "/v1/nodes/{name}/nmi")),
+    ("node offer-disk", Answer("post", "/v1/nodes/{name}/offer-disk")),
     ("node power off", Answer("post", "/v1/nodes/{name}/power")),
     ("node power on", Answer("post", "/v1/nodes/{name}/power")),
     ("node power shutdown", Answer("post", "/v1/nodes/{name}/shutdown")),

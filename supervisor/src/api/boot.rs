@@ -138,7 +138,9 @@ fn patience(headers: &HeaderMap) -> Duration {
 async fn script(State(state): State<ApiState>, Path(mac): Path<Mac>) -> Response {
     let role = role(&state, mac, None);
     match role {
-        BootRole::Boots(_) | BootRole::Stands { .. } => tracing::info!(%mac, %role, "node is booting"),
+        BootRole::Boots(_) | BootRole::Stands { .. } | BootRole::Offers { .. } => {
+            tracing::info!(%mac, %role, "node is booting");
+        }
         // Asked every few seconds.
         BootRole::Local { .. } | BootRole::Waits { .. } | BootRole::Halts { .. } => {
             tracing::debug!(%mac, %role, "boot request from node");
@@ -177,7 +179,7 @@ async fn guard(
         }
         Question::Login => {
             leads(&state).await?;
-            reply.with(&crate::disks::login(&state.store, &state.seal, &node).await)
+            reply.with(&crate::disks::login(&state, &node).await)
         }
     };
     answer.map_err(|error| Problem::broken(error.to_string()))

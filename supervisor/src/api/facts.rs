@@ -283,7 +283,10 @@ impl Facts<'_> {
             (NodeState::Quarantined { .. }, _) if record.must_stay_off() => {
                 what.push("quarantined; keep it powered off, its isolation is not proven".to_owned());
             }
-            (NodeState::Quarantined { .. }, _) => what.push("quarantined".to_owned()),
+            (NodeState::Quarantined { .. }, _) => {
+                what.push("quarantined".to_owned());
+                what.extend(record.offered_to().map(|to| format!("{to} may read its old disk")));
+            }
             (_, Verdict::Gray) if says_degraded && record.maintenance.is_none() => {}
             (_, Verdict::Gray | Verdict::Failed(_)) => what.push(record.verdict.to_string()),
             (

@@ -68,7 +68,7 @@ pub use openapi::description;
 pub use operations::OperationLine;
 pub use orders::OrderLine;
 pub use policy::{Became, Deleting, EffectivePolicy, OtherPolicy, Policing, PolicyVersion};
-pub use power::Powering;
+pub use power::{Offering, Powering};
 pub use problem::{Code, Problem};
 pub use providers::ProviderLine;
 pub use restore::Restoring;
@@ -183,6 +183,7 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/nodes/{name}/console", get(console::read).post(console::type_in))
         .route("/v1/nodes/{name}/shutdown", post(power::shut_down))
         .route("/v1/nodes/{name}/nmi", post(power::interrupt))
+        .route("/v1/nodes/{name}/offer-disk", post(power::offer_disk))
         .route("/v1/nodes/{name}/join-code", post(enrol::join_code))
         .route("/v1/bmc-check", post(enrol::check_bmc))
         .route("/v1/instances", get(read::instances))

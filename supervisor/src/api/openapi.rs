@@ -72,6 +72,7 @@ use utoipa::OpenApi;
         power::interrupt,
         power::shut_down,
         power::drill,
+        power::offer_disk,
         change::evacuate,
         change::backup,
         super::restore::restore,

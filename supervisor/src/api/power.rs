@@ -16,6 +16,7 @@ use axum::{Extension, Json};
 use fencing::{Look, Weight};
 use policies::{Command, Hand, Identity, NodeId, Power, Refusal};
 use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -104,6 +105,29 @@ pub(super) async fn interrupt(
     let node = parse(&name)?;
     has_own_bmc(&state, &node)?;
     order.propose(|reason| Command::ByHand { node, hand: Hand::Interrupt, reason }).await
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Offering {
+    /// IP address of the one host that may read the disk.
+    #[schema(value_type = String)]
+    pub to: IpAddr,
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
+/// Powers a quarantined node on to serve its old disk read-only over NBD, until it is powered off or released.
+#[utoipa::path(post, path = "/v1/nodes/{name}/offer-disk", params(("name" = String, Path)), request_body = Offering, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(super) async fn offer_disk(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Body(Offering { to, reason }): Body<Offering>,
+) -> Result<Json<Committed>, Problem> {
+    let (node, reason) = (parse(&name)?, checked(&reason)?);
+    has_own_bmc(&state, &node)?;
+    propose(&state, &caller, Command::OfferDisk { node, to: to.to_canonical(), reason }).await
 }
 
 /// Tests a free spare: powers it on, waits for it to respond, and powers it off. The result is in the node's `record.drill`.

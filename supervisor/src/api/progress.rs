@@ -179,6 +179,9 @@ fn steps(detail: &FailoverDetail) -> Vec<String> {
     let plan = &detail.plan;
     let (id, decision) = (plan.id, &plan.decision);
     let what = match (&decision.instance, &decision.spare) {
+        (Some(instance), Some(spare)) if decision.is_in_place() => {
+            format!("{instance} is restored in place on {spare}")
+        }
         (Some(instance), Some(spare)) => format!("{instance} moves from {} to {spare}", decision.from),
         (Some(_), None) | (None, _) => format!("fence {}", decision.from),
     };

@@ -5,10 +5,10 @@ use super::change::{Body, checked, propose};
 use super::read::parse;
 use super::{ApiState, Code, Problem, tenant};
 use crate::auth::Caller;
+use crate::runtime::Question;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use policies::{BackupId, Command, SnapshotName, Volume, causes};
-use provisioning::{Provider, Wish};
+use policies::{BackupId, Command, Volume};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use utoipa::ToSchema;
@@ -18,17 +18,20 @@ use utoipa::ToSchema;
 pub struct Restoring {
     /// The backup, as `b12` or `ha-b12`.
     pub backup: String,
+    /// Start it on its own node instead of a spare. This overwrites the node's local disk.
+    #[serde(default)]
+    pub in_place: bool,
     /// Reason, recorded in the event log.
     pub reason: String,
 }
 
-/// Fences an instance's node, puts its volumes back to a backup and starts it on a spare. Later writes are lost.
+/// Fences an instance's node, puts its volumes back to a backup and starts it on a spare, or in place. Later writes are lost.
 #[utoipa::path(post, path = "/v1/instances/{name}/restore", params(("name" = String, Path)), request_body = Restoring, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn restore(
     State(state): State<ApiState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    Body(Restoring { backup, reason }): Body<Restoring>,
+    Body(Restoring { backup, in_place, reason }): Body<Restoring>,
 ) -> Result<Json<Committed>, Problem> {
     let (instance, reason) = (parse(&name)?, checked(&reason)?);
     let backup: BackupId = parse(backup.strip_prefix("ha-").unwrap_or(&backup))?;
@@ -40,7 +43,7 @@ pub(super) async fn restore(
             Problem::new(Code::Rejected, error, format!("`hactl instance show {name}` lists its backups"))
         })?;
     }
-    propose(&state, &caller, Command::Restore { instance, backup, reason }).await
+    propose(&state, &caller, Command::Restore { instance, backup, in_place, reason }).await
 }
 
 /// Asked before the fence, after which there is no way back (R4). `apply` refuses providers of other kinds.
@@ -54,10 +57,5 @@ async fn can_restore(
     if !provider.kind.manages_volumes() {
         return Ok(());
     }
-    let backend = crate::disks::storage(&state.seal, &provider)?;
-    let wish = Wish::Restored { volume: volume.volume.clone(), name: SnapshotName::Backup(backup) };
-    backend.look(&wish, deadline).await.map(drop).map_err(|error| match error {
-        provisioning::ProviderError::Refused { why, .. } => why.to_string(),
-        other => causes(&other),
-    })
+    crate::disks::ask(state, |answer| Question::Restorable(volume.clone(), backup, deadline, answer)).await
 }

@@ -65,6 +65,7 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("POST", "/v1/nodes/{name}/console", Closed),
     ("POST", "/v1/nodes/{name}/shutdown", Closed),
     ("POST", "/v1/nodes/{name}/nmi", Closed),
+    ("POST", "/v1/nodes/{name}/offer-disk", Closed),
     ("POST", "/v1/nodes/{name}/join-code", Closed),
     ("POST", "/v1/bmc-check", Closed),
     ("GET", "/v1/heartbeat-address", Closed),
@@ -193,6 +194,7 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Adopt { .. }
         | Command::Access(_)
         | Command::Disk { .. }
+        | Command::OfferDisk { .. }
         | Command::Retire { .. }
         | Command::TookOver { .. }
         | Command::Lead { .. } => Err(not_for_tenants(caller)),
@@ -339,6 +341,7 @@ pub(super) fn without_others(reason: Waiting) -> Waiting {
         | Waiting::IsolationMissing { .. }
         | Waiting::IsolationUnproven { .. }
         | Waiting::OldNodeOn { .. }
+        | Waiting::StillRunning { .. }
         | Waiting::PowerProofMissing { .. }
         | Waiting::NothingToIsolate { .. }
         | Waiting::InFlight { .. }

@@ -102,6 +102,14 @@ impl Daemon {
                         let census = executor.census(engine.state().provider(&cloud), deadline);
                         drop(answer.send(census.await));
                     }
+                    Question::Login(at, holder, deadline, answer) => {
+                        let storage = engine.state().provider(&at.provider);
+                        drop(answer.send(executor.login(storage, at.volume, holder, deadline).await));
+                    }
+                    Question::Restorable(at, backup, deadline, answer) => {
+                        let storage = engine.state().provider(&at.provider);
+                        drop(answer.send(executor.restorable(storage, at.volume, backup, deadline).await));
+                    }
                     Question::CheckFence(..) => {}
                     Question::Power(node, _, answer) => {
                         let levels = engine.state().nodes[&node].node.fencing.len();

@@ -115,7 +115,9 @@ pub enum Order {
     /// Keep what is on an instance's volumes, by its number.
     Backup(u64),
     /// Put an instance back to its newest backup, by its number.
-    Restore(u64),
+    Restore { instance: u64, in_place: bool },
+    /// Offer the old disk of every quarantined node.
+    OfferAll,
     /// Accept every loss that a failover waits with.
     ApproveAll,
     /// Fence a node.

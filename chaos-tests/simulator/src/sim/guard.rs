@@ -130,8 +130,9 @@ impl Inner {
                         guard.orders = Some(orders);
                     }
                 }
-                Some(DiskAnswer::Waits(_) | DiskAnswer::Halts(_)) if guard.is_mounted => {}
-                Some(DiskAnswer::Waits(_) | DiskAnswer::Halts(_)) => guard.orders = None,
+                Some(DiskAnswer::Waits(_) | DiskAnswer::Halts(_) | DiskAnswer::Offers(_)) => {
+                    guard.orders.take_if(|_| !guard.is_mounted);
+                }
                 None => (guard.member, guard.asked.1) = (guard.member + 1, None),
             }
         });

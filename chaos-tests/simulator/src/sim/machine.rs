@@ -302,7 +302,10 @@ impl Inner {
                 }
             }
             BootRole::Halts { .. } => self.lose_power(node),
-            BootRole::Stands { .. } | BootRole::Local { .. } | BootRole::Waits { .. } => {}
+            BootRole::Stands { .. }
+            | BootRole::Offers { .. }
+            | BootRole::Local { .. }
+            | BootRole::Waits { .. } => {}
         }
     }
 

@@ -128,7 +128,7 @@ fn trouble_inside(dice: &mut Dice, script: &Script) -> Fault {
 }
 
 /// Two instances on local disks, in a third of all seeds with rounds. Storage stalls, nodes fail and restart, operators move,
-/// back up and restore.
+/// back up, restore and read old disks.
 pub(super) fn with_disks(seed: u64) -> Script {
     let dice = &mut Dice::of(seed, "disks");
     let mut script = rack(dice, seed, Mode::Disks, 3, 2);
@@ -137,6 +137,7 @@ pub(super) fn with_disks(seed: u64) -> Script {
     script.policy.disks.loss_max = Some(Millis(if dice.chance(330) { 10_000 } else { 0 }));
     (script.policy.takeover.kexec_max, script.policy.backups.kept) = (Millis(3_000), 5);
     let mut faults = Vec::from_iter((1..8).map(|round| (round * 2_500, Fault::Order(Order::ApproveAll))));
+    faults.extend([11_000, 17_000].map(|at| (at, Fault::Order(Order::OfferAll))));
     for _ in 0..dice.between(2, 7) {
         let (at, node) = (dice.between(2_000, script.end - 6_000), serving(dice, &script));
         let (soon, length) = (at + dice.between(0, 2_500), dice.between(200, 4_000));
@@ -161,7 +162,7 @@ pub(super) fn with_disks(seed: u64) -> Script {
             ],
             7 => vec![
                 (at, Fault::Order(Order::Backup(instance))),
-                (soon, Fault::Order(Order::Restore(instance))),
+                (soon, Fault::Order(Order::Restore { instance, in_place: dice.chance(500) })),
             ],
             8 => vec![stall, (at, Fault::Isolate { member: member(dice, &script), length })],
             9 => vec![

@@ -153,7 +153,8 @@ fn said(order: &Order) -> Vec<(u64, String)> {
         | Order::Chase { .. }
         | Order::Hurry { .. }
         | Order::ConfirmOff
-        | Order::Restore(_)
+        | Order::Restore { .. }
+        | Order::OfferAll
         | Order::ApproveAll
         | Order::Policy { .. }
         | Order::Replace { .. } => vec![],

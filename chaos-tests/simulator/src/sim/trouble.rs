@@ -240,11 +240,14 @@ impl Inner {
                 let Ok(instance) = format!("i{number:02}").parse() else { return };
                 self.propose("operator", Command::Backup { instance, reason: reason() });
             }
-            Order::Restore(number) => {
+            Order::Restore { instance: number, in_place } => {
                 let Ok(instance) = format!("i{number:02}").parse() else { return };
                 let last = self.court.scene.state.instances.get(&instance).and_then(|it| it.backups.last());
                 if let Some(backup) = last.map(|it| it.id) {
-                    self.propose("operator", Command::Restore { instance, backup, reason: reason() });
+                    self.propose(
+                        "operator",
+                        Command::Restore { instance, backup, in_place, reason: reason() },
+                    );
                 }
             }
             Order::ApproveAll => {
@@ -267,6 +270,12 @@ impl Inner {
                 let plans: Vec<PlanId> = plans.map(|plan| plan.id).collect();
                 for plan in plans {
                     self.propose("operator", Command::Cancel { plan, reason: reason() });
+                }
+            }
+            Order::OfferAll => {
+                for node in self.nodes_that(|state| matches!(state, NodeState::Quarantined { .. })) {
+                    let to = [192, 0, 2, 1].into();
+                    self.propose("operator", Command::OfferDisk { node, to, reason: reason() });
                 }
             }
             Order::ReleaseAll => {

@@ -547,7 +547,11 @@ fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Command, Stri
         "shut-down" => Command::Pause { node: node()?, pause: Pause::ShutDown, reason, until },
         "starting" => Command::Pause { node: node()?, pause: Pause::Starting, reason, until },
         "backup" => Command::Backup { instance: parse(first)?, reason },
-        "restore" => Command::Restore { instance: parse(first)?, backup: parse(&reason)?, reason },
+        "restore" | "restore-in-place" => {
+            let in_place = verb != "restore";
+            Command::Restore { instance: parse(first)?, backup: parse(&reason)?, in_place, reason }
+        }
+        "offer-disk" => Command::OfferDisk { node: node()?, to: parse(&reason)?, reason },
         // In the name of the node's guard, which has obeyed the newest orders.
         "guard" => {
             let DiskAnswer::Runs(DiskOrders { epoch, version, .. }) = world.truth.disk_answer(&node()?)

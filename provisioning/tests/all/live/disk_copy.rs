@@ -2,6 +2,7 @@
 
 use super::habits::{logs_in, revoke};
 use super::*;
+use provisioning::Provider;
 use std::os::unix::fs::FileExt;
 use vocabulary::{Bytes, Chap};
 

@@ -72,16 +72,21 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Start an instance from a backup, on a spare. Later writes are lost.
+    /// Start an instance from a backup. Later writes are lost.
     ///
-    /// Fences the instance's node and puts all its volumes, and the copy of its local disk, back to the backup. The old node's
-    /// own disk stays as it is while the node is quarantined.
-    #[command(after_help = "Example:\n  hactl instance restore web b12 --reason 'the upgrade failed' --wait")]
+    /// Fences the instance's node and puts all its volumes, and the copy of its local disk, back to the backup. It starts on a
+    /// spare; the old node's own disk stays as it is while the node is quarantined.
+    #[command(
+        after_help = "Example:\n  hactl instance restore web b12 --reason 'the upgrade failed' --wait\n  hactl instance restore web b12 --in-place --reason 'no spare left'"
+    )]
     Restore {
         /// Instance name.
         name: String,
         /// One of the backups in `hactl instance show`.
         backup: String,
+        /// Start it on the same node instead of a spare. This overwrites a protected local disk.
+        #[arg(long)]
+        in_place: bool,
         /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,

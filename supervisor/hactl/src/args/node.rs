@@ -73,6 +73,20 @@ pub(crate) struct PowerOrder {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct NodeOfferDisk {
+    /// Node name.
+    pub(crate) name: String,
+    /// IP address of the host that may read the disk.
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) to: std::net::IpAddr,
+    /// Reason, recorded in the event log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct NodeDelete {
     /// Node name.
     pub(crate) name: String,

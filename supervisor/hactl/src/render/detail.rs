@@ -100,6 +100,17 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
         sheet.line("Maintenance", format!("{}: {}, {}", order.by, order.reason, screen.at(order.at)));
         sheet.lines("Until", order.until.map(|until| screen.deadline(until)));
     }
+    if let Some(disk) = &record.old_disk {
+        let name = &described.name;
+        let next = match disk.offered_to {
+            Some(to) => format!(
+                "{to} may read it (NBD, port {}); to stop: hactl node power off {name}",
+                policies::OFFER_PORT
+            ),
+            None => format!("to read it: hactl node offer-disk {name} --to ADDRESS"),
+        };
+        sheet.lines("Old disk", [disk.to_string(), next]);
+    }
     sheet.lines("Domains", pairs(&described.domains));
     sheet.lines("Labels", pairs(&described.labels));
     sheet.lines("Declared", described.capabilities.lines());
@@ -245,7 +256,8 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     if let Some(order) = &record.evacuate {
         let Order { by, reason, at, .. } = &order.order;
         sheet.line("Evacuate", format!("{by}: {reason}, {}", screen.at(*at)));
-        sheet.lines("Restore", order.restore.iter().map(|backup| format!("from backup {backup}")));
+        let place = if order.in_place { "in place" } else { "on a spare" };
+        sheet.lines("Restore", order.restore.iter().map(|backup| format!("from backup {backup}, {place}")));
     }
     sheet.lines("Waiting", detail.line.waiting.clone());
     sheet.lines("Backups", record.backups.iter().rev().map(|backup| self::backup(backup, screen)));

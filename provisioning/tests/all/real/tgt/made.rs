@@ -1,6 +1,7 @@
 //! Volumes that a member asks for, and volumes that go back to a snapshot.
 
 use super::*;
+use provisioning::Provider;
 use vocabulary::{BOOT_AREA, Bytes};
 
 fn make(volume: &str) -> Action {
