@@ -307,10 +307,13 @@ impl Guard {
                 (Mirror::Detached, self.orders.volume.as_ref().map(|_| self.initiator.why_not()))
             }
         };
+        // Also if it answers something by the time that leave is given: reads succeed on a volume that refuses writes.
+        if mirror == Mirror::Stalled {
+            self.failed = Some(Instant::now());
+        }
         match (rules::next_move(self.orders.stage, mirror), volume) {
             (Some(Move::Detach), _) => {
                 excuse(watched, true);
-                self.failed = (mirror == Mirror::Stalled).then(Instant::now);
                 self.devices.switch(if self.content == Content::Own {
                     Table::Local
                 } else {
