@@ -24,7 +24,7 @@ COPIES_SEEDS ?= 200
 INSIDE_SEEDS ?= 30
 DISKS_SEEDS ?= 30
 
-.PHONY: help demo bench build quick test real smoke programs tidy test-chaos test-planted test-released lab lab-demo lab-test lab-bench lab-soak lab-inside lab-disks lab-down tools fmt-check clippy unit fix fuzz fuzz-keep agent-static test-openstack
+.PHONY: help demo bench build quick test real smoke programs tidy test-chaos test-planted test-released lab lab-demo lab-test lab-bench lab-soak lab-inside lab-disks lab-bench-disks lab-down tools fmt-check clippy unit fix fuzz fuzz-keep agent-static test-openstack
 
 help: ## List the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -78,14 +78,17 @@ lab-test: tools build ## Let everything go wrong with real machines (root): TRIA
 lab-bench: tools build ## Measure failovers of real machines, to cold and to hot spares by turns (root; RUNS=10 of each)
 	@target/release/lab bench --runs $(RUNS)
 
-lab-soak: tools build ## Let a real machine's instance fail over again and again; no write may be lost or doubled (root; FAILOVERS=30)
-	@target/release/lab soak --failovers $(FAILOVERS)
+lab-soak: tools build ## Let a real machine's instance fail over again and again; no write may be lost or doubled (root; FAILOVERS=30; DISKS=1: from a local disk)
+	@target/release/lab soak --failovers $(FAILOVERS) $(if $(DISKS),--disks)
 
 lab-inside: tools build ## Three real machines and a spare with the members inside the instances (root): TRIALS="power-cut", default: all
 	@target/release/lab inside $(TRIALS)
 
 lab-disks: tools build ## A real machine with Debian on its own disk (root): TRIALS="hang", default: all; GENERATOR=dracut
 	@target/release/lab disks $(TRIALS) $(if $(GENERATOR),--generator $(GENERATOR))
+
+lab-bench-disks: tools build ## Measure Debian on a local disk beside Debian on a network volume (root; RUNS=10; DISK_MIB=432)
+	@target/release/lab bench-disks --runs $(RUNS) $(if $(DISK_MIB),--disk-mib $(DISK_MIB))
 
 lab-down: ## End the lab that is up
 	@target/release/lab down

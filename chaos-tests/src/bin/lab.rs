@@ -53,6 +53,9 @@ enum Verb {
         /// How often
         #[arg(long, default_value_t = 30)]
         failovers: usize,
+        /// The instance is Debian on a local disk
+        #[arg(long)]
+        disks: bool,
     },
     /// Bring it up with the members inside three instances, let things go wrong, take it down
     Inside {
@@ -67,6 +70,15 @@ enum Verb {
         /// What makes its initial RAM disk
         #[arg(long, default_value = "initramfs-tools")]
         generator: lab::Generator,
+    },
+    /// Bring it up with Debian on a local disk and on a network volume, measure both, take it down
+    BenchDisks {
+        /// How often each thing is measured
+        #[arg(long, default_value_t = 5)]
+        runs: usize,
+        /// Size of the local disk
+        #[arg(long, default_value_t = lab::DISK_MIB, value_parser = clap::value_parser!(u64).range(lab::DISK_MIB..=1 << 20))]
+        disk_mib: u64,
     },
     /// End the lab that is up
     Down,
@@ -87,9 +99,22 @@ fn run(cli: &Cli) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
     runtime.block_on(command::until_stopped(matches!(cli.verb, Verb::Up), async {
         let tell = |what: &str| say(&format!("  {what}"));
+        let disks = lab::LocalDisks {
+            generator: lab::Generator::InitramfsTools,
+            mib: lab::DISK_MIB,
+            with_peer: false,
+        };
+        let protected = async |disks| {
+            let lab = Lab::build_with_disks(&home, disks, &tell).await?;
+            lab.protect(&tell).await.map(|()| lab)
+        };
         let mut lab = match cli.verb {
             Verb::Inside { .. } => Lab::build_inside(&home, &tell).await?,
-            Verb::Disks { generator, .. } => Lab::build_with_disks(&home, generator, &tell).await?,
+            Verb::Disks { generator, .. } => protected(lab::LocalDisks { generator, ..disks }).await?,
+            Verb::Soak { disks: true, .. } => protected(disks).await?,
+            Verb::BenchDisks { disk_mib: mib, .. } => {
+                Lab::build_with_disks(&home, lab::LocalDisks { mib, with_peer: true, ..disks }, &tell).await?
+            }
             Verb::Up
             | Verb::Demo
             | Verb::Test { .. }
@@ -105,7 +130,8 @@ fn run(cli: &Cli) -> Result<()> {
                 lab::test(&mut lab, trials, home.dir(), &say).await.map_err(Into::into)
             }
             Verb::Bench { runs } => lab::bench(&lab, *runs, &say).await.map_err(Into::into),
-            Verb::Soak { failovers } => lab::soak(&mut lab, *failovers, &say).await.map_err(Into::into),
+            Verb::BenchDisks { runs, .. } => lab::bench_disks(&lab, *runs, &say).await.map_err(Into::into),
+            Verb::Soak { failovers, .. } => lab::soak(&mut lab, *failovers, &say).await.map_err(Into::into),
             Verb::Inside { trials } => lab::inside::test(&mut lab, trials, &say).await.map_err(Into::into),
             Verb::Disks { trials, .. } => {
                 let trials = if trials.is_empty() { lab::disks::Trial::value_variants() } else { trials };

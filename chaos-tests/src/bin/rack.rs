@@ -383,7 +383,9 @@ impl Chassis {
                 ["set", "power", _] => Ok(client.chassis(&self.node, ChassisCommand::On).await?),
                 ["set", "reset", _] => Ok(client.chassis(&self.node, ChassisCommand::Reset).await?),
                 ["set", "shutdown", _] => Ok(client.chassis(&self.node, ChassisCommand::Soft).await?),
-                // The boot device: our machines have one boot source, the boot service.
+                ["set", "boot", "pxe"] => {
+                    Ok(chaos_tests::rack::software::boot_from_network(&self.dir, &self.node)?)
+                }
                 ["set", "boot", _] => Ok(()),
                 ["get", "boot"] => say("boot:none"),
                 other => bail!("ipmi_sim asked for {other:?}, which no machine has"),

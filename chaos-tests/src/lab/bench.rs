@@ -120,11 +120,11 @@ fn median(runs: &[Run], kind: Kind, read: &dyn Fn(&Run) -> Millis) -> Millis {
     spread(&lengths(runs, kind, read)).map_or(Millis(0), |(median, ..)| millis(median))
 }
 
-fn millis(length: Duration) -> Millis {
+pub(super) fn millis(length: Duration) -> Millis {
     Millis(u64::try_from(length.as_millis()).unwrap_or(u64::MAX))
 }
 
-fn ratio(of: Millis, to: Millis) -> String {
+pub(super) fn ratio(of: Millis, to: Millis) -> String {
     match (of.0 * 100).checked_div(to.0) {
         Some(percent) => format!("{}.{:02}", percent / 100, percent % 100),
         None => "-".to_owned(),

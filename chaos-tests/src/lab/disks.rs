@@ -2,19 +2,20 @@
 //!
 //! Why it exists: `make lab-disks`. What it never does: look into the product; it asks clients, disks, the volume and the API.
 
-use super::disks_setup::{self, Generator, disk_file};
+use super::disks_setup::{self, LocalDisks, disk_file};
 use super::fabric::Card;
 use super::lab::{COUNTS_AFTER_MIN, Lab};
 use super::ledger::{self, Entry};
 use super::moving::{Moved, Moving};
 use super::phases::seconds;
 use super::trial::{go_on, stop};
-use super::{MACHINES, at};
+use super::{at, documents};
 use crate::clock::now;
 use crate::demo::error::system;
 use crate::demo::process::answer;
 use crate::demo::tally::Tally;
 use crate::demo::wait::Look;
+use crate::demo::watched::PATIENCE;
 use crate::demo::{DemoError, Home};
 use crate::field::control;
 use crate::rack::{Fault, MoodChange};
@@ -36,7 +37,7 @@ pub enum Trial {
     StorageRefuses,
     /// The node loses power and starts again while the cluster is disarmed
     Restart,
-    /// node-1 hangs, and is switched on again when its instance is elsewhere. Run it before any other failover
+    /// node-1 hangs, starts from its disk again, and later takes its instance back. Run it before any other failover
     Returns,
     /// The node hangs
     Hang,
@@ -50,6 +51,10 @@ pub enum Trial {
     Behind,
     /// An operator goes back to a backup
     Restore,
+    /// The same on the same node
+    RestoreInPlace,
+    /// It hangs, and an operator reads its old disk
+    Offer,
     /// It hangs while the copy is renewed in rounds
     Rounds,
 }
@@ -61,25 +66,42 @@ impl fmt::Display for Trial {
 }
 
 impl Lab {
-    /// As [`Lab::build`], with Debian on node-1's disk; returns when the copy of that is whole.
+    /// As [`Lab::build`], with Debian on node-1's disk, not yet protected.
     ///
     /// # Errors
     /// [`DemoError`] with what did not come, or did not start.
     pub async fn build_with_disks(
         home: &Home,
-        generator: Generator,
+        disks: LocalDisks,
         tell: &dyn Fn(&str),
     ) -> Result<Lab, DemoError> {
-        let lab = Lab::build_outside(home, disks_setup::layout(generator), tell).await?;
+        let lab = Lab::build_outside(home, disks_setup::layout(disks), tell).await?;
         // One emulated processor serves the disk, the volume and the ledger.
         let limits = ["detection.suspect_after=5s", "detection.gray_after=60s", "takeover.kexec_max=4m"];
         lab.members.set_policy(&limits, "a laboratory on one computer").await?;
+        if disks.with_peer {
+            // The same limits, but for the key that is refused for an instance that starts from the network.
+            let (hactl, file) = (&lab.members.cluster, lab.dir.join("peer.toml"));
+            std::fs::write(&file, hactl.hactl(["policy", "get", "quick"]).await?)
+                .map_err(system("write a policy"))?;
+            hactl
+                .hactl(["policy", "set", "peer", "-f", &file.to_string_lossy(), "--reason", "for web-2"])
+                .await?;
+            lab.members.apply(&file, &documents::instance(2, lab.layout, "peer")).await?;
+        }
+        Ok(lab)
+    }
+
+    /// Returns when the copy of web-1's disk is whole.
+    ///
+    /// # Errors
+    /// [`DemoError`] if it does not get there.
+    pub async fn protect(&self, tell: &dyn Fn(&str)) -> Result<(), DemoError> {
         tell("disks.loss_max=0s: the copy is made");
-        lab.members
+        self.members
             .set_policy(&["disks.loss_max=0s", "backups.kept=2"], "the disk is to be protected")
             .await?;
-        lab.whole().await?;
-        Ok(lab)
+        self.whole().await
     }
 
     async fn record<T>(
@@ -109,9 +131,9 @@ impl Lab {
     }
 
     /// And the local disk is filled.
-    async fn whole(&self) -> Result<(), DemoError> {
+    pub(super) async fn whole(&self) -> Result<(), DemoError> {
         // An emulated processor takes minutes for it, so only a standstill counts as late.
-        for step in [20, 40, 60, 80] {
+        for step in (10..100).step_by(10) {
             let is_past =
                 |copy: &DiskCopy| copy.percent.map_or(copy.stage == CopyStage::Whole, |it| it >= step);
             self.copy(&format!("at {step} %"), is_past).await?;
@@ -171,10 +193,13 @@ impl Lab {
         Ok(newest(self.local_ledger(old)?).saturating_sub(newest(self.ledger(1)?)))
     }
 
-    /// The end of a failover that may lose nothing but the one count that was being written.
-    async fn loses_nothing(&self, moving: Moving) -> Result<Moved, DemoError> {
-        let epoch = moving.epoch;
+    /// The end of a failover. The copy of a local disk may lack nothing but the one count that was being written.
+    pub(super) async fn loses_nothing(&self, moving: Moving) -> Result<Moved, DemoError> {
+        let (epoch, has_disk) = (moving.epoch, self.layout.local_disks.is_some() && moving.instance == 1);
         let moved = moving.end(self).await?;
+        if !has_disk {
+            return Ok(moved);
+        }
         let lacking = self.lacking(moved.from, epoch)?;
         ensure(lacking <= 1, || format!("the copy lacks {lacking} counts of node-{}'s disk", moved.from))?;
         Ok(moved)
@@ -206,8 +231,6 @@ pub async fn test(lab: &mut Lab, trials: &[Trial], tell: &dyn Fn(&str)) -> Resul
         };
         tally.run(trial, judged).await;
         lab.repair().await?;
-        let (home, _) = lab.placed(1).await?;
-        (1..=MACHINES).filter(|it| *it != home).try_for_each(|it| disks_setup::wipe(&lab.dir, it))?;
         lab.check()?;
     }
     tally.end(&lab.dir)
@@ -231,18 +254,27 @@ impl Trial {
             Trial::SpareDies => spare_dies(lab, moving).await,
             Trial::Thaw => thaw(lab, moving).await,
             Trial::Behind => behind(lab, &moving).await,
-            Trial::Restore => restore(lab, &moving).await,
+            Trial::Restore | Trial::RestoreInPlace => {
+                restore(lab, &moving, self == Trial::RestoreInPlace).await
+            }
+            Trial::Offer => {
+                lab.fault(moving.from, Fault::Hang).await?;
+                let old = lab.loses_nothing(moving).await?.from;
+                offer(lab, old, async || Ok(()))
+                    .await
+                    .map(|()| format!("read all of node-{old}'s disk; a write was refused"))
+            }
             Trial::Rounds => rounds(lab, &moving).await,
         }
     }
 }
 
-/// Lets the instance write 100 MiB, and says how long that took.
-async fn change() -> Result<Millis, DemoError> {
-    let (url, began) = (format!("http://{}/cgi-bin/change", at::instance(1)), now());
+/// Lets an instance write 100 MiB, and says how long that took.
+pub(super) async fn change(instance: u8) -> Result<Millis, DemoError> {
+    let (url, began) = (format!("http://{}/cgi-bin/change", at::instance(instance)), now());
     let words = ["--silent", "--show-error", "--fail", "--max-time", "250", &url];
     let said = answer(Path::new("curl"), words, &[]).await?;
-    ensure(said.trim() == "changed", || format!("web-1 answers {said:?}"))?;
+    ensure(said.trim() == "changed", || format!("web-{instance} answers {said:?}"))?;
     Ok(now().since(began))
 }
 
@@ -258,28 +290,23 @@ fn sent(machine: u8) -> Result<u64, DemoError> {
 }
 
 async fn storage_away(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
-    let mirrored = change().await?;
+    change(1).await?;
     let (began, count) = (now(), lab.served(1, |_| true).await?.count);
     stop(&lab.storage.tgtd)?;
     let apart = async {
         lab.behind().await?;
         let paused = lab.served(1, |served| served.count > count + 3).await?.at.since(began);
-        Ok::<_, DemoError>((paused, change().await?, sent(before.from)?))
+        change(1).await?;
+        Ok::<_, DemoError>((paused, sent(before.from)?))
     };
     let apart = apart.await;
     go_on(&lab.storage.tgtd)?;
-    let (paused, alone, sent_before) = apart?;
+    let (paused, sent_before) = apart?;
     lab.whole().await?;
     let sent = sent(before.from)? - sent_before;
     ensure((100 << 20..SENT_MAX).contains(&sent), || format!("catching up sent {} MiB", sent >> 20))?;
     stayed(lab, before).await?;
-    Ok(format!(
-        "writes went on after {} s; 100 MiB took {} s mirrored and {} s alone; catching up sent {} MiB",
-        seconds(paused),
-        seconds(mirrored),
-        seconds(alone),
-        sent >> 20
-    ))
+    Ok(format!("writes went on after {} s; catching up sent {} MiB", seconds(paused), sent >> 20))
 }
 
 /// Without members there is no leave, so whatever the local disk gains meanwhile was written against the rule.
@@ -333,12 +360,57 @@ async fn returns(lab: &Lab, moving: Moving) -> Result<String, DemoError> {
     lab.fault(1, Fault::Hang).await?;
     let moved = lab.loses_nothing(moving).await?;
     let disk = || std::fs::read(disk_file(&lab.dir, 1)).map_err(system("read node-1's disk"));
-    let (before, seen) = (disk()?, lab.console(1)?.len());
+    let before = disk()?;
+    let from_its_disk = async || {
+        lab.fault(1, Fault::PowerOff).await?;
+        lab.fault(1, Fault::PowerOn).await
+    };
+    offer(lab, 1, from_its_disk).await?;
+    let seen = lab.console(1)?.len();
     lab.mood(1, MoodChange::Dead).await?;
     lab.fault(1, Fault::PowerOn).await?;
     lab.says(1, seen, "reboot: Power down").await?;
     ensure(disk()? == before, || "node-1 has written to its disk".to_owned())?;
-    Ok(format!("{moved}; node-1 switched itself off, its disk untouched"))
+    // Released with that disk, it is the first spare by name.
+    lab.mend().await?;
+    let back = Moving::begin(lab, 1).await?;
+    lab.fault(back.from, Fault::Hang).await?;
+    let back = lab.loses_nothing(back).await?;
+    ensure(back.to == 1, || back.to_string())?;
+    Ok(format!(
+        "{moved}; node-1 offered its disk, switched itself off, and as a spare counted on from {}",
+        back.first.count
+    ))
+}
+
+/// QEMU's NBD client reads the old disk of a machine, which the BMC starts from the network unless `meanwhile` interferes.
+async fn offer(
+    lab: &Lab,
+    old: u8,
+    meanwhile: impl AsyncFn() -> Result<(), DemoError>,
+) -> Result<(), DemoError> {
+    let (node, file) = (format!("node-{old}"), disk_file(&lab.dir, old));
+    let (before, seen) = (file.with_extension("before"), lab.console(old)?.len());
+    std::fs::copy(&file, &before).map_err(system("copy the old disk"))?;
+    let (hactl, to) = (&lab.members.cluster, at::STORAGE.to_string());
+    hactl.hactl(["node", "offer-disk", &node, "--to", &to, "--reason", "a trial", "--wait"]).await?;
+    meanwhile().await?;
+    lab.says(old, seen, &format!("read-only to {to}")).await?;
+    let (url, before) = (format!("nbd://{}", at::machine(old)), before.to_string_lossy().into_owned());
+    let qemu = async |program: &str, words: &[&str]| {
+        let output = tokio::process::Command::new(program).args(words).kill_on_drop(true).output();
+        let output = tokio::time::timeout(PATIENCE, output).await.unwrap_or_else(|late| Err(late.into()));
+        let output = output.map_err(system(format!("run {program}")))?;
+        Ok::<_, DemoError>(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    };
+    let written = qemu("qemu-io", &["-f", "raw", "-c", "write 0 512", &url]).await?;
+    ensure(written.contains("Permission denied") || written.contains("read-only"), || written.clone())?;
+    let compared = qemu("qemu-img", &["compare", "-f", "raw", "-F", "raw", &before, &url]).await?;
+    ensure(compared.trim() == "Images are identical.", || compared.clone())?;
+    hactl
+        .hactl(["node", "power", "off", &node, "--reason", "a trial", "--yes", &node, "--wait"])
+        .await
+        .map(drop)
 }
 
 async fn spare_dies(lab: &Lab, first: Moving) -> Result<String, DemoError> {
@@ -395,20 +467,22 @@ async fn behind(lab: &Lab, moving: &Moving) -> Result<String, DemoError> {
     Ok(format!("waited for approval; lost the {lost} counts that were written alone"))
 }
 
-async fn restore(lab: &Lab, moving: &Moving) -> Result<String, DemoError> {
+async fn restore(lab: &Lab, moving: &Moving, in_place: bool) -> Result<String, DemoError> {
     lab.members.cluster.hactl(["instance", "backup", "web-1", "--reason", "a trial", "--wait"]).await?;
     let backup = lab.record("the backup", |record| Some(record.backups.last()?.id)).await?.to_string();
     let after = lab.served(1, |_| true).await?.count;
     let later = lab.counts().await?;
-    lab.members
-        .cluster
-        .hactl(["instance", "restore", "web-1", &backup, "--reason", "a trial", "--yes", "web-1"])
-        .await?;
+    let order = ["instance", "restore", "web-1", &backup, "--reason", "a trial", "--yes", "web-1"];
+    lab.members.cluster.hactl(order.into_iter().chain(in_place.then_some("--in-place"))).await?;
     let from = lab.goes_back(moving).await?;
+    let (machine, _) = lab.placed(1).await?;
+    ensure((machine == moving.from) == in_place, || {
+        format!("it went from node-{} to node-{machine}", moving.from)
+    })?;
     ensure((moving.count..=after + 1).contains(&from), || {
         format!("backed up between {} and {after}, it went on from {from}", moving.count)
     })?;
-    Ok(format!("had counted to {later}; went on from {from}, as in {backup}"))
+    Ok(format!("had counted to {later}; went on from {from} on node-{machine}, as in {backup}"))
 }
 
 async fn rounds(lab: &Lab, moving: &Moving) -> Result<String, DemoError> {

@@ -22,15 +22,28 @@ pub enum Generator {
     Dracut,
 }
 
-/// A spare's disk is larger than the one that `lab/debian/build` makes.
-const SPARE_DISK_BYTES: u64 = 600 << 20;
+/// What a lab with local disks is made of.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalDisks {
+    pub generator: Generator,
+    /// Of node-1's disk.
+    pub mib: u64,
+    /// web-2 is the same system on a network volume, for comparison.
+    pub with_peer: bool,
+}
+
+/// The least that holds the system and 100 MiB of changes.
+pub const DISK_MIB: u64 = 432;
+/// By how much a spare's disk is larger.
+const SPARE_EXTRA_MIB: u64 = 168;
 /// Where the ledger's partition starts, on a disk and on its copy.
 const LEDGER_AT: u64 = 1 << 20;
 
-pub(super) fn layout(generator: Generator) -> Layout {
+pub(super) fn layout(disks: LocalDisks) -> Layout {
     Layout {
-        instances: 1,
-        local_disks: Some(generator),
+        instances: 1 + u8::from(disks.with_peer),
+        volume_bytes: DISK_MIB << 20,
+        local_disks: Some(disks),
         ask_every: std::time::Duration::from_millis(500),
         ..OUTSIDE
     }
@@ -63,37 +76,68 @@ pub(super) fn emulator(lab: &Path, machine: u8) -> Vec<String> {
     )
 }
 
-/// Installs Debian on node-1's disk. The others are blank.
+/// Installs Debian on node-1's disk, and on web-2's `volume` if there is a peer. The other disks are blank.
+///
+/// Returns what web-2 starts from the network, by name.
 pub(super) fn install(
     lab: &Path,
-    generator: Generator,
+    disks: LocalDisks,
     agent: &Path,
-    first: &MachineDescription,
-) -> Result<(), DemoError> {
-    (2..=MACHINES).try_for_each(|machine| wipe(lab, machine))?;
-    let config = lab.join("rack/agent-1.toml");
-    std::fs::write(&config, agent_config(1, first, layout(generator)))
-        .map_err(system(format!("write {}", config.display())))?;
+    machines: &[MachineDescription],
+    volume: &Path,
+) -> Result<Vec<(String, Vec<u8>)>, DemoError> {
+    (2..=MACHINES).try_for_each(|machine| wipe(lab, disks, machine))?;
+    let configs = lab.join("rack/agents");
+    for (number, machine) in (1..).zip(machines) {
+        let write = |()| {
+            std::fs::write(
+                configs.join(format!("node-{number}.toml")),
+                agent_config(number, machine, layout(disks)),
+            )
+        };
+        std::fs::create_dir_all(&configs)
+            .and_then(write)
+            .map_err(system("write the agents' configuration"))?;
+    }
+    let build = |config: &Path, generator: &str, args: &str, image: &Path, mib: u64| {
+        let mut build = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("lab/debian/build"));
+        build.arg(lab.with_file_name("debian")).args([agent, config]).args([generator, args]);
+        run(build.arg(image).arg(mib.to_string()), None)
+    };
     let args = format!(
-        "{} systemd.show_status=1 BOOTIF=01-{} lab.mac={} lab.address={}/24",
+        "{} {} BOOTIF=01-{}",
         documents::KERNEL_ARGS,
-        at::boot_mac(1).replace(':', "-"),
-        at::instance_mac(1),
-        at::instance(1)
+        kernel_args(1),
+        at::boot_mac(1).replace(':', "-")
     );
-    let mut build = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("lab/debian/build"));
-    build
-        .arg(lab.with_file_name("debian"))
-        .args([agent, &config])
-        .args([crate::command::word(&generator), args])
-        .arg(disk_file(lab, 1));
-    run(&mut build, None)
+    let generator = crate::command::word(&disks.generator);
+    build(&configs.join("node-1.toml"), &generator, &args, &disk_file(lab, 1), disks.mib)?;
+    if !disks.with_peer {
+        return Ok(vec![]);
+    }
+    let image = lab.join("rack/debian");
+    build(&configs, "iscsi", "", &image, DISK_MIB)?;
+    // tgt may have the volume open.
+    let copy = |mut to: File| std::io::copy(&mut File::open(&image)?, &mut to);
+    File::options().write(true).open(volume).and_then(copy).map_err(system("write web-2's volume"))?;
+    let read = |part: &str| {
+        let bytes =
+            std::fs::read(image.with_extension(part)).map_err(system(format!("read web-2's {part}")))?;
+        Ok((format!("debian.{part}"), bytes))
+    };
+    ["vmlinuz", "initrd"].into_iter().map(read).collect()
+}
+
+/// What Debian needs on its kernel's command line, wherever it starts from.
+pub(super) fn kernel_args(instance: u8) -> String {
+    let (mac, address) = (at::instance_mac(instance), at::instance(instance));
+    format!("systemd.show_status=1 unknown_nmi_panic lab.mac={mac} lab.address={address}/24")
 }
 
 /// As an operator does before a node becomes a spare again.
-pub(super) fn wipe(lab: &Path, machine: u8) -> Result<(), DemoError> {
+pub(super) fn wipe(lab: &Path, disks: LocalDisks, machine: u8) -> Result<(), DemoError> {
     let file = disk_file(lab, machine);
-    let wiped = File::create(&file).and_then(|disk| disk.set_len(SPARE_DISK_BYTES));
+    let wiped = File::create(&file).and_then(|disk| disk.set_len((disks.mib + SPARE_EXTRA_MIB) << 20));
     wiped.map_err(system(format!("wipe {}", file.display())))
 }
 

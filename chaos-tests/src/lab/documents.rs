@@ -3,7 +3,7 @@
 //! What it never does: read or write a file.
 
 use super::guest::Files;
-use super::{INSTANCES, Layout, MACHINES, VLAN_PARK, VLAN_TENANT, at};
+use super::{INSTANCES, Layout, MACHINES, VLAN_PARK, VLAN_TENANT, at, disks_setup};
 use crate::rack::description::MachineDescription;
 use std::fmt::Write;
 
@@ -19,12 +19,13 @@ pub(super) fn first_script_url() -> String {
 /// Providers, nodes and instances, as TOML.
 pub(super) fn inventory(machines: &[MachineDescription], ca: &str, token: &str, layout: Layout) -> String {
     let mut text = providers(ca, token);
+    text.extend(layout.local_disks.map(|_| debian_image()));
     for (number, machine) in (1..=MACHINES).zip(machines) {
         // Writing into a String cannot fail.
         write!(text, "{}", node(number, machine)).ok();
     }
     for number in 1..=layout.instances {
-        write!(text, "{}", instance(number, layout)).ok();
+        write!(text, "{}", instance(number, layout, "quick")).ok();
     }
     text
 }
@@ -71,6 +72,21 @@ fn image(name: &str, args: &str) -> String {
     )
 }
 
+/// web-2 where web-1 has a local disk: Debian with its root file system on iSCSI, as open-iscsi's README.Debian describes it.
+fn debian_image() -> String {
+    format!(
+        "[provider.images.debian.linux]\nkernel = \"{}\"\ninitrd = [\"{}\"]\n\
+         args = \"root=LABEL=root ro {KERNEL_ARGS} {} ip=:::::enp0s1:dhcp iscsi_initiator={{initiator}} iscsi_target_name={} \
+         iscsi_target_ip={} iscsi_username={{node}} iscsi_password=secret-of-{{node}} systemd.setenv=node={{node}} \
+         systemd.setenv=epoch={{epoch}} lab.epoch={{epoch}} lab.instance={{instance}} lab.disk=/dev/sda1\"\n",
+        Files::url("debian.vmlinuz"),
+        Files::url("debian.initrd"),
+        disks_setup::kernel_args(2),
+        at::target(2),
+        at::STORAGE
+    )
+}
+
 fn node(number: u8, machine: &MachineDescription) -> String {
     format!(
         "\n[[node]]\nname = \"{}\"\nidentity = {{ guid = \"{}\" }}\ndomains = {{ rack = \"r{number}\" }}\n\
@@ -91,16 +107,17 @@ fn node(number: u8, machine: &MachineDescription) -> String {
     )
 }
 
-fn instance(number: u8, layout: Layout) -> String {
+pub(super) fn instance(number: u8, layout: Layout, policy: &str) -> String {
+    let image = layout.local_disks.map_or_else(|| format!("web-{number}"), |_| "debian".to_owned());
     let from_network = format!(
         "volumes = [{{ provider = \"array\", volume = \"vol-{number}\" }}]\n\
-         boot = {{ provider = \"pxe\", image = \"web-{number}\" }}\n"
+         boot = {{ provider = \"pxe\", image = \"{image}\" }}\n"
     );
     format!(
-        "\n[[instance]]\nname = \"web-{number}\"\nnode = \"node-{number}\"\npolicy = \"quick\"\n\
+        "\n[[instance]]\nname = \"web-{number}\"\nnode = \"node-{number}\"\npolicy = \"{policy}\"\n\
          networks = [{{ vlan = {VLAN_TENANT}, mac = \"{}\" }}]\n{}",
         at::instance_mac(number),
-        if layout.local_disks.is_none() { from_network.as_str() } else { "" }
+        if layout.local_disks.is_none() || number > 1 { from_network.as_str() } else { "" }
     )
 }
 

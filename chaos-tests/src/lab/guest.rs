@@ -139,20 +139,22 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// The common parts, each machine's own, and the first script.
+    /// The common parts, each machine's own, and `more` by name.
     pub(super) async fn serve(
         guest: &Guest,
         machines: &[MachineDescription],
         agent: &Path,
         dir: &Path,
-        first_script: String,
+        more: Vec<(String, Vec<u8>)>,
         layout: Layout,
     ) -> Result<Files, DemoError> {
         let mut router = Router::new();
         let mut add = |name: &str, bytes: Vec<u8>| {
             router = std::mem::take(&mut router).route(&format!("/{name}"), file(bytes));
         };
-        add("start", first_script.into_bytes());
+        for (name, bytes) in more {
+            add(&name, bytes);
+        }
         for file in ["vmlinuz", "base.cpio", "lab.cpio"] {
             add(file, guest.read(file)?);
         }

@@ -58,12 +58,12 @@ impl Hardware {
         first_script: String,
     ) -> Result<Files, DemoError> {
         let (agent, disks) = (home.program("ha-agent"), home.room("disks")?);
-        let files =
-            Files::serve(&self.guest, &self.machines, &agent, &disks, first_script, self.layout).await?;
+        let install =
+            |it| disks_setup::install(home.dir(), it, &agent, &self.machines, &self.storage.file(2));
+        let mut more = self.layout.local_disks.map(install).transpose()?.unwrap_or_default();
+        more.push(("start".to_owned(), first_script.into_bytes()));
+        let files = Files::serve(&self.guest, &self.machines, &agent, &disks, more, self.layout).await?;
         self.fabric.serve_dhcp(&self.starter, &self.guest.busybox(), &Files::url("start")).await?;
-        if let Some((generator, first)) = self.layout.local_disks.zip(self.machines.first()) {
-            disks_setup::install(home.dir(), generator, &agent, first)?;
-        }
         for (number, machine) in (1..=self.layout.instances).zip(&self.machines) {
             self.storage.give(number, number).await?;
             self.fabric.open(&Card::Tenant.port(number), VLAN_TENANT).await?;

@@ -6,7 +6,7 @@ use super::fabric::{Card, Fabric};
 use super::guest::Files;
 use super::hardware::Hardware;
 use super::storage::Storage;
-use super::{INSTANCES, Layout, MACHINES, at, documents, ledger};
+use super::{INSTANCES, Layout, MACHINES, at, disks_setup, documents, ledger};
 use crate::demo::cluster::Cluster;
 use crate::demo::ground::Seat;
 use crate::demo::ground::serve_boot;
@@ -128,9 +128,17 @@ impl Lab {
         Ok(machine)
     }
 
+    /// [`Lab::mend`], and the spares get blank disks.
+    pub(super) async fn repair(&self) -> Result<(), DemoError> {
+        self.mend().await?;
+        let Some(disks) = self.layout.local_disks else { return Ok(()) };
+        let (home, _) = self.placed(1).await?;
+        (1..=MACHINES).filter(|it| *it != home).try_for_each(|it| disks_setup::wipe(&self.dir, disks, it))
+    }
+
     /// Makes everything whole again: cables, BMCs, and nodes that were fenced become spares, all off. As an operator would,
     /// who sees to it that they are.
-    pub(super) async fn repair(&self) -> Result<(), DemoError> {
+    pub(super) async fn mend(&self) -> Result<(), DemoError> {
         for number in 1..=MACHINES {
             for card in Card::ALL {
                 Fabric::plug(number, card, true)?;

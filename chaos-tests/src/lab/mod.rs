@@ -12,7 +12,7 @@
 //!   inf  10.78.0.0/24  VLAN 3        members .11-.13, machines .101-.104 (eth0), storage and files .1
 //!   ten  10.100.0.0/24 VLAN 100      instances from .11 (eth1), their client .1
 //!
-//! trial, bench, soak, inside, disks       inside_setup, inside_guide: members in the instances; disks_setup: local disks
+//! trial, bench, soak, inside, disks*      inside_setup, inside_guide: members in the instances; disks_setup: local disks
 //!      └─ moving ─┬─ lab, seen ─┬─ hardware: fabric (namespace, Open vSwitch, DHCP), storage (tgtd, ha-storage), rack,
 //!                 │             │            guest (kernel, RAM disks, their server)
 //!                 │             └─ demo::watched                     documents: what `hactl apply` is given (pure)
@@ -22,6 +22,7 @@
 mod bench;
 mod client;
 pub mod disks;
+mod disks_bench;
 mod disks_setup;
 mod documents;
 mod fabric;
@@ -41,7 +42,8 @@ mod storage;
 mod trial;
 
 pub use bench::bench;
-pub use disks_setup::Generator;
+pub use disks_bench::bench_disks;
+pub use disks_setup::{DISK_MIB, Generator, LocalDisks};
 pub use fabric::Namespace;
 pub use lab::Lab;
 pub use soak::soak;
@@ -60,8 +62,8 @@ struct Layout {
     heartbeats: fn(u8) -> std::net::SocketAddr,
     /// Pause between the questions of a client that waits for an answer.
     ask_every: std::time::Duration,
-    /// The machines have disks, and the instance runs from one.
-    local_disks: Option<Generator>,
+    /// The machines have disks, and web-1 runs from one.
+    local_disks: Option<LocalDisks>,
 }
 
 /// Machines, and how many of them carry an instance at first if the members are outside.

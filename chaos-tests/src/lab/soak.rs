@@ -25,12 +25,16 @@ pub async fn soak(lab: &mut Lab, failovers: usize, tell: &dyn Fn(&str)) -> Resul
     let (mut tally, mut last) = (BTreeMap::<(String, &str), usize>::new(), before.count);
     for (number, kind) in (1..=failovers).zip(KINDS.into_iter().cycle()) {
         let spare = if number % 2 == 0 { "hot" } else { "cold" };
+        // Every third node fails while its own disk is still being filled.
+        if lab.layout.local_disks.is_some() && number % 3 != 0 {
+            lab.whole().await?;
+        }
         if spare == "hot" {
             lab.warm().await?;
         }
         let moving = Moving::begin(lab, 1).await?;
         kind.strike(lab, moving.from).await?;
-        let moved = moving.end(lab).await?;
+        let moved = lab.loses_nothing(moving).await?;
         let kept = lab.ledger(1)?;
         // What was not looked at before stands on the volume still, without a gap to what was.
         if kept.first().is_none_or(|first| first.count > last + 1) {

@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use policies::{Epoch, Millis, NodeId};
 use serde::Serialize;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,17 @@ use std::{fs, io};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 use tracing::warn;
+
+/// While this file is in its directory, an emulator's next start is from the network.
+const NETWORK_ONCE: &str = "network-once";
+
+/// As a BMC's boot device does, for one start. `rack`: its directory.
+///
+/// # Errors
+/// If the machine's directory cannot be written.
+pub fn boot_from_network(rack: &Path, node: &NodeId) -> io::Result<()> {
+    fs::write(rack.join("machines").join(node.as_str()).join(NETWORK_ONCE), "")
+}
 
 /// How to start a machine's processes.
 #[derive(Debug)]
@@ -123,6 +134,9 @@ impl Software {
         let console = fs::OpenOptions::new().create(true).append(true).open(&file)?;
         let mut command = Command::new(program);
         command.args(arguments);
+        if fs::remove_file(self.dir.join(NETWORK_ONCE)).is_ok() {
+            command.args(["-boot", "once=n"]);
+        }
         command.arg("-qmp").arg(format!("unix:{},server=on,wait=off", self.monitor().display()));
         if let Some(serial) = self.serial {
             let (ip, port, file) = (serial.ip(), serial.port(), file.display());
