@@ -46,6 +46,8 @@ export class Cluster {
     }
     const others = JSON.stringify(this.ids.filter((other) => other !== id).map(consoleOf));
     appendFileSync(`${this.dir}/m${id}/config.toml`, `\n[console]\nlisten = "${address('console', id)}"\nothers = ${others}\n`);
+    // An unoptimised member on a busy machine needs more than the usual 10 s to store ten thousand nodes.
+    appendFileSync(`${this.dir}/m${id}/config.toml`, '[api]\nrequest_time_max = "60s"\n');
   }
 
   read(file) { return readFileSync(`${this.dir}/${file}`, 'utf8'); }
