@@ -9,6 +9,7 @@ pub mod guard;
 mod iscsi;
 mod label;
 mod layout;
+mod mapper;
 mod mirror;
 mod nbd;
 mod offer;

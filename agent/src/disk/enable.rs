@@ -94,7 +94,8 @@ pub fn enable(file: &Path, out: &mut impl Write) -> io::Result<()> {
     let (config, _) = settings::read(file)?;
     settings::self_contained(file)?;
     let generator = generator()?;
-    if let Some(missing) = PROGRAMS.into_iter().find(|name| program(name).is_none()) {
+    // The udev rules of dmsetup give the mirror's partitions their names.
+    if let Some(missing) = PROGRAMS.into_iter().chain(["dmsetup"]).find(|name| program(name).is_none()) {
         return refuse(format!("{missing} is missing; install dmsetup and open-iscsi"));
     }
     let (agent, file) = (std::env::current_exe()?, file.canonicalize()?);

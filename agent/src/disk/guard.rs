@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 use vocabulary::{Bytes, CopyStage, DiskAnswer, DiskOrders, DiskReport, Epoch, Mirror, NodeId, VolumeId};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How often the kernel is asked about the two halves, which costs a process.
-const HEALTH_EVERY: Duration = Duration::from_secs(1);
+/// Before something that has failed is tried again.
+const PAUSE: Duration = Duration::from_secs(1);
 /// A volume that answers nothing for so long counts as lost. Lower: a busy one costs the protection. Higher: writes wait longer.
 const STALL: Duration = Duration::from_secs(2);
 /// Between two reports while the copy is in sync, or not wanted. Each costs the leader a round trip to a quorum.
@@ -32,7 +32,9 @@ const LOGIN_AGAIN: Duration = Duration::from_secs(5);
 const REJOIN_AFTER: Duration = Duration::from_secs(10);
 /// Filling at full speed doubles the time to service. So it is slow until the write probe moves, or for so long.
 const SLOW_FILL_MAX: Duration = Duration::from_secs(120);
-const SPEED_LIMIT: &str = "/proc/sys/dev/raid/speed_limit_max";
+/// In KiB/s. The kernel copies as fast as the lower limit says, whatever the upper one is.
+const SLOW_FILL: &str = "100";
+const SPEED_LIMITS: [&str; 2] = ["/proc/sys/dev/raid/speed_limit_min", "/proc/sys/dev/raid/speed_limit_max"];
 /// Between two looks for a new kernel.
 const BOOT_FILES_EVERY: Duration = Duration::from_secs(30);
 
@@ -48,20 +50,20 @@ pub struct Guard {
     /// `None` on a spare that has no disk to fill.
     local: Option<Disk>,
     content: Content,
-    health: Option<(Health, Instant)>,
     /// What the volume had answered when nothing waited for it, or it last answered more.
     progress: (u64, Instant),
     /// Requests waited for the volume at the last look.
     was_busy: bool,
     /// When the volume last failed, until it takes a write again.
     failed: Option<Instant>,
-    /// The speed limit to put back, and since when it is lowered.
-    slowed: Option<(String, Instant)>,
+    /// The speed limits to put back, and since when they are lowered.
+    slowed: Option<([String; 2], Instant)>,
     shared: Arc<Mutex<Shared>>,
 }
 
 /// Between the guard and the thread that saves the boot files, which may hang with either disk.
 struct Shared {
+    /// Of the volume, when files may be saved on it.
     address: Option<String>,
     /// Why a spare could not start from the volume.
     unbootable: Option<String>,
@@ -87,7 +89,6 @@ impl Guard {
             devices: Devices::new(Layout { sectors: 0, partitions: vec![] }),
             local: None,
             content: Content::Filling,
-            health: None,
             progress: (0, Instant::now()),
             was_busy: false,
             failed: None,
@@ -97,7 +98,7 @@ impl Guard {
         while guard.devices.table.is_none() {
             let report = guard.try_to_assemble(settled.inherited.as_ref()).unwrap_or_else(|error| {
                 guard.log.say(format_args!("{error}; waiting"));
-                thread::sleep(HEALTH_EVERY);
+                thread::sleep(PAUSE);
                 None
             });
             if guard.devices.table.is_none() {
@@ -172,9 +173,10 @@ impl Guard {
         disk.forget_mirror()?;
         volume.forget_mirror()?;
         if self.slowed.is_none() {
-            self.slowed = Some((text(SPEED_LIMIT)?, Instant::now()));
+            let [min, max] = SPEED_LIMITS.map(text);
+            self.slowed = Some(([min?, max?], Instant::now()));
         }
-        put(SPEED_LIMIT, "1000").map(|()| Table::ToLocal)
+        SPEED_LIMITS.into_iter().try_for_each(|file| put(file, SLOW_FILL)).map(|()| Table::ToLocal)
     }
 
     fn mark(&mut self, content: Content) -> io::Result<()> {
@@ -201,11 +203,9 @@ impl Guard {
             }
             self.login_asked = Some((volume, Instant::now()));
         }
-        self.shared
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .address
-            .clone_from(&self.initiator.address);
+        // A spare saves the boot files again, with its own command line. Like the filling, that waits for the service.
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner).address =
+            self.initiator.address.clone().filter(|_| self.slowed.is_none());
         self.initiator.reach()
     }
 
@@ -287,10 +287,10 @@ impl Guard {
 
     /// Looks, and obeys or reports.
     fn step(&mut self, watched: &Watched) -> io::Result<Option<DiskReport>> {
-        if let Some((limit, _)) =
+        if let Some((limits, _)) =
             self.slowed.take_if(|(_, at)| watched.has_written() || at.elapsed() >= SLOW_FILL_MAX)
         {
-            put(SPEED_LIMIT, limit)?;
+            SPEED_LIMITS.into_iter().zip(limits).try_for_each(|(file, limit)| put(file, limit))?;
         }
         // Whatever is wrong with open-iscsi, the guard must still be able to go on alone.
         let volume = self.volume().unwrap_or_else(|error| {
@@ -327,7 +327,7 @@ impl Guard {
             }
             (Some(Move::Attach) | None, _) => return Ok(Some(self.report(mirror, trouble))),
         }
-        (self.health, self.progress.1) = (None, Instant::now());
+        self.progress.1 = Instant::now();
         Ok(None)
     }
 
@@ -378,10 +378,7 @@ impl Guard {
             let why = format!("the node has no blank disk of {size}; zero the first MiB of one, and restart");
             return Ok((Mirror::Filling { percent: 0 }, Some(needs_volume(&why))));
         }
-        let health = match self.health {
-            Some((health, at)) if at.elapsed() < HEALTH_EVERY && !is_lost => health,
-            _ => self.health.insert((Devices::health()?, Instant::now())).0,
-        };
+        let health = Devices::health()?;
         if health == Health::InSync && self.content != Content::Mirrored {
             self.mark(Content::Mirrored)?;
         }
@@ -441,7 +438,7 @@ fn wait_for_orders(leader: &mut Leader, report: Option<&DiskReport>, log: &mut L
                 log.say(format_args!("waiting: {error}; to start without asking, boot with ha.disk=off"));
             }
         }
-        thread::sleep(HEALTH_EVERY);
+        thread::sleep(PAUSE);
     }
 }
 
@@ -450,7 +447,7 @@ fn keep_boot_files(shared: &Mutex<Shared>, head: Option<&Path>, layout: &Layout)
     let (shared, mut log) = (|| shared.lock().unwrap_or_else(PoisonError::into_inner), Log::default());
     let mut saved = None;
     loop {
-        thread::sleep(HEALTH_EVERY);
+        thread::sleep(PAUSE);
         let address = shared()
             .address
             .clone()

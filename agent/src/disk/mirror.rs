@@ -1,4 +1,4 @@
-//! The device-mapper devices of the mirror, made with `dmsetup` (the kernel's `admin-guide/device-mapper/dm-raid.rst`).
+//! The device-mapper devices of the mirror (the kernel's `admin-guide/device-mapper/dm-raid.rst`).
 //!
 //! ```text
 //! ha-disk1, ha-disk2 ...     the partitions, which the system mounts
@@ -13,10 +13,9 @@
 //! a single half reports every failure as a plain I/O error (`call_bio_endio` in drivers/md/raid1.c), so one lies in between.
 
 use super::layout::{DATA, Disk, LABEL, Layout, METADATA};
-use super::{entries, run, text};
+use super::mapper::{self, Target, UsedBy};
+use super::text;
 use std::io;
-use std::path::PathBuf;
-use std::process::Command;
 
 const MIRROR: &str = "ha-mirror";
 const LOCAL: &str = "ha-mirror-local";
@@ -48,21 +47,21 @@ impl Table {
     }
 
     /// `local` and `volume`: the ids of each half's metadata and data.
-    fn text(self, sectors: u64, local: &str, volume: &str) -> String {
-        let length = sectors - DATA;
-        let region = region(length);
-        let alone = |half: &str| format!("0 {length} linear {} 0", half.rsplit(' ').next().unwrap_or(half));
+    fn target(self, sectors: u64, local: &[String; 2], volume: &[String; 2]) -> Target {
+        let (sectors, both) = (sectors - DATA, volume.join(" "));
         let raid = |more: &str, volume: &str| {
-            let count = 3 + more.split_whitespace().count();
-            format!("0 {length} raid raid1 {count} 0 {more}region_size {region} 2 {local} {volume}")
+            let (count, region, local) =
+                (3 + more.split_whitespace().count(), region(sectors), local.join(" "));
+            let parameters = format!("raid1 {count} 0 {more}region_size {region} 2 {local} {volume}");
+            Target { sectors, kind: "raid", parameters }
         };
         match self {
-            Table::Local => alone(local),
-            Table::Volume => alone(volume),
+            Table::Local => linear(sectors, &local[1], 0),
+            Table::Volume => linear(sectors, &volume[1], 0),
             Table::Tracking => raid("", "- -"),
-            Table::Both => raid("write_mostly 1 ", volume),
-            Table::ToVolume => raid("rebuild 1 write_mostly 1 ", volume),
-            Table::ToLocal => raid("rebuild 0 write_mostly 1 ", volume),
+            Table::Both => raid("write_mostly 1 ", &both),
+            Table::ToVolume => raid("rebuild 1 write_mostly 1 ", &both),
+            Table::ToLocal => raid("rebuild 0 write_mostly 1 ", &both),
         }
     }
 }
@@ -85,9 +84,9 @@ pub(super) enum Health {
     VolumeFailed,
 }
 
-/// `0 260096 raid raid1 2 Aa 32768/260096 recover 0 0 -`
+/// `raid1 2 Aa 32768/260096 recover 0 0 -`
 fn health(status: &str) -> Option<Health> {
-    let mut words = status.split_whitespace().skip(5);
+    let mut words = status.split_whitespace().skip(2);
     let (halves, (done, all), action) = (words.next()?, words.next()?.split_once('/')?, words.next()?);
     let (done, all): (u64, u64) = (done.parse().ok()?, all.parse().ok()?);
     Some(match halves.as_bytes() {
@@ -101,57 +100,45 @@ fn health(status: &str) -> Option<Health> {
     })
 }
 
-fn dmsetup(words: &[&str]) -> io::Result<String> {
-    // udev may be gone, or stand still with the system's disk.
-    run(Command::new("dmsetup").arg("--noudevsync").args(words))
-}
-
-fn find(name: &str) -> Option<PathBuf> {
-    entries("/sys/block").into_iter().find(|it| text(it.join("dm/name")).is_ok_and(|found| found == name))
-}
-
 /// Makes a device or changes its table, and gives its id.
-fn set(name: &str, table: &str) -> io::Result<String> {
-    if find(name).is_some() {
-        dmsetup(&["load", name, "--table", table])?;
-        dmsetup(&["suspend", "--nolockfs", name])?;
-        dmsetup(&["resume", name])?;
-    } else {
-        dmsetup(&["create", name, "--table", table])?;
+fn set(name: &str, target: &Target) -> io::Result<String> {
+    match mapper::find(name)? {
+        Some(_) => mapper::replace(name, target),
+        None => mapper::create(name, target, UsedBy::Guard),
     }
-    Disk(find(name).ok_or_else(|| io::Error::other(format!("{name} has vanished")))?).id()
 }
 
 /// Makes a device unless it exists, and gives its id.
-fn once(name: &str, table: &str) -> io::Result<String> {
-    find(name).map_or_else(|| set(name, table), |made| Disk(made).id())
+fn once(name: &str, target: &Target, used_by: UsedBy) -> io::Result<String> {
+    mapper::find(name)?.map_or_else(|| mapper::create(name, target, used_by), Ok)
 }
 
-fn linear(name: &str, sectors: u64, below: &str, start: u64) -> io::Result<String> {
-    once(name, &format!("0 {sectors} linear {below} {start}"))
+fn linear(sectors: u64, below: &str, start: u64) -> Target {
+    Target { sectors, kind: "linear", parameters: format!("{below} {start}") }
 }
 
 pub(super) struct Devices {
     pub(super) layout: Layout,
     /// `None` until it is made.
     pub(super) table: Option<Table>,
-    local: String,
-    volume: String,
+    local: [String; 2],
+    volume: [String; 2],
     /// The volume's device, which is another after a new login.
     path: Option<String>,
-    /// The volume's half in sysfs.
-    counters: Vec<PathBuf>,
 }
 
 impl Devices {
     pub(super) fn new(layout: Layout) -> Devices {
         let (local, volume) = Default::default();
-        Devices { layout, table: None, local, volume, path: None, counters: vec![] }
+        Devices { layout, table: None, local, volume, path: None }
     }
 
-    fn half(&self, name: &str, below: &str) -> io::Result<String> {
-        let metadata = linear(&format!("{name}-meta"), LABEL - METADATA, below, METADATA)?;
-        Ok(format!("{metadata} {}", linear(name, self.layout.sectors - DATA, below, DATA)?))
+    /// The ids of its metadata and data.
+    fn half(&self, name: &str, below: &str) -> io::Result<[String; 2]> {
+        Ok([
+            once(&format!("{name}-meta"), &linear(LABEL - METADATA, below, METADATA), UsedBy::Guard)?,
+            once(name, &linear(self.layout.sectors - DATA, below, DATA), UsedBy::Guard)?,
+        ])
     }
 
     pub(super) fn use_local(&mut self, disk: &Disk) -> io::Result<()> {
@@ -162,21 +149,21 @@ impl Devices {
     /// Also after the volume was lost: what waits for it goes on.
     pub(super) fn use_volume(&mut self, volume: &Disk) -> io::Result<()> {
         let (id, sectors) = (volume.id()?, self.layout.sectors);
-        let table = format!("0 {sectors} raid raid1 4 0 nosync region_size {} 2 - {id} - -", region(sectors));
-        let errors =
-            if self.path.as_ref() == Some(&id) { once(ERRORS, &table)? } else { set(ERRORS, &table)? };
-        let path = once(
-            PATH,
-            &format!("0 {sectors} multipath 2 queue_mode bio 0 1 1 round-robin 0 1 1 {errors} 1"),
-        )?;
+        let parameters = format!("raid1 4 0 nosync region_size {} 2 - {id} - -", region(sectors));
+        let target = Target { sectors, kind: "raid", parameters };
+        let errors = match self.path.as_ref() == Some(&id) {
+            true => once(ERRORS, &target, UsedBy::Guard)?,
+            false => set(ERRORS, &target)?,
+        };
+        let parameters = format!("2 queue_mode bio 0 1 1 round-robin 0 1 1 {errors} 1");
+        let path = once(PATH, &Target { sectors, kind: "multipath", parameters }, UsedBy::Guard)?;
         (self.volume, self.path) = (self.half(VOLUME, &path)?, Some(id));
-        self.counters = [VOLUME, &format!("{VOLUME}-meta")].into_iter().filter_map(find).collect();
-        dmsetup(&["message", PATH, "0", "reinstate_path", &errors]).map(drop)
+        mapper::message(PATH, &format!("reinstate_path {errors}"))
     }
 
     fn wait_for_volume(&self, waits: bool) -> io::Result<()> {
         if self.path.is_some() {
-            dmsetup(&["message", PATH, "0", if waits { "queue_if_no_path" } else { "fail_if_no_path" }])?;
+            mapper::message(PATH, if waits { "queue_if_no_path" } else { "fail_if_no_path" })?;
         }
         Ok(())
     }
@@ -185,11 +172,12 @@ impl Devices {
     /// call it only while the log does not count on the volume, or before anything is mounted.
     pub(super) fn switch(&mut self, table: Table) -> io::Result<()> {
         self.wait_for_volume(false)?;
-        let mirror = set(MIRROR, &table.text(self.layout.sectors, &self.local, &self.volume))?;
+        let mirror = set(MIRROR, &table.target(self.layout.sectors, &self.local, &self.volume))?;
         self.wait_for_volume(table.has_volume())?;
         if self.table.is_none() {
             for it in &self.layout.partitions {
-                linear(&format!("ha-disk{}", it.number), it.sectors, &mirror, it.start.saturating_sub(DATA))?;
+                let target = linear(it.sectors, &mirror, it.start.saturating_sub(DATA));
+                once(&format!("ha-disk{}", it.number), &target, UsedBy::System)?;
             }
         }
         self.table = Some(table);
@@ -198,20 +186,20 @@ impl Devices {
 
     /// Stops all I/O until the next [`Devices::switch`].
     pub(super) fn freeze() -> io::Result<()> {
-        dmsetup(&["suspend", "--nolockfs", MIRROR]).map(drop)
+        mapper::suspend(MIRROR)
     }
 
     pub(super) fn health() -> io::Result<Health> {
-        let status = dmsetup(&["status", MIRROR])?;
+        let status = mapper::status(MIRROR)?;
         health(&status).ok_or_else(|| io::Error::other(format!("cannot read the mirror's status {status:?}")))
     }
 
     /// Requests that wait for the volume, and those that it has answered. Reading from it to find out could not be interrupted.
     pub(super) fn traffic(&self) -> io::Result<(u64, u64)> {
         let (mut waiting, mut answered) = (0, 0);
-        for half in &self.counters {
-            let counts =
-                Vec::from_iter(text(half.join("stat"))?.split_whitespace().map(|it| it.parse().unwrap_or(0)));
+        for id in &self.volume {
+            let counts = text(format!("/sys/dev/block/{id}/stat"))?;
+            let counts = Vec::from_iter(counts.split_whitespace().map(|it| it.parse().unwrap_or(0)));
             // The kernel's `block/stat.rst`; the time spent on reads and writes grows only when one ends.
             if let [_, _, _, read_time, _, _, _, write_time, in_flight, ..] = counts[..] {
                 (waiting, answered) = (waiting + in_flight, answered + read_time + write_time);
@@ -235,18 +223,17 @@ mod tests {
             ("AD 260096/260096 idle", Health::VolumeFailed),
             ("DA 260096/260096 idle", Health::LocalFailed),
         ] {
-            assert_eq!(health(&format!("0 260096 raid raid1 2 {status} 0 0 -")), Some(expected), "{status}");
+            assert_eq!(health(&format!("raid1 2 {status} 0 0 -")), Some(expected), "{status}");
         }
-        assert_eq!(health("0 260096 linear"), None);
+        assert_eq!(health(""), None);
     }
 
     #[test]
     fn regions_grow_with_the_disk() {
-        let table = |sectors| Table::ToLocal.text(sectors, "1:0 1:1", "1:2 1:3");
-        assert_eq!(
-            table(4096),
-            "0 2048 raid raid1 7 0 rebuild 0 write_mostly 1 region_size 1024 2 1:0 1:1 1:2 1:3"
-        );
-        assert!(table(15_002_931_888).contains("region_size 8192 "));
+        let [local, volume] = [["1:0", "1:1"], ["1:2", "1:3"]].map(|half| half.map(str::to_owned));
+        let target = |sectors| Table::ToLocal.target(sectors, &local, &volume);
+        let parameters = "raid1 7 0 rebuild 0 write_mostly 1 region_size 1024 2 1:0 1:1 1:2 1:3".to_owned();
+        assert_eq!(target(4096), Target { sectors: 2048, kind: "raid", parameters });
+        assert!(target(15_002_931_888).parameters.contains("region_size 8192 "));
     }
 }

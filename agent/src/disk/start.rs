@@ -19,7 +19,7 @@ pub(super) const PID_FILE: &str = "/run/ha-agent/guard.pid";
 /// The system's root directory, once it has started.
 pub(super) const SYSTEM: &str = "/proc/1/root";
 const HOME: &str = "/run/ha-agent/root";
-pub(super) const PROGRAMS: [&str; 3] = ["dmsetup", "iscsid", "iscsiadm"];
+pub(super) const PROGRAMS: [&str; 2] = ["iscsid", "iscsiadm"];
 const SEARCHED: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 /// The guard does their work. open-iscsi's would also end its session at shutdown.
 const REPLACED: [&str; 4] = ["ha-agent.service", "iscsid.service", "iscsid.socket", "open-iscsi.service"];
