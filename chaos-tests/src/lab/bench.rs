@@ -20,7 +20,7 @@ const HOT_PERCENT_MAX: u64 = 50;
 
 /// How the spare is before the fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+pub(super) enum Kind {
     Cold,
     Hot,
 }
@@ -35,10 +35,22 @@ impl fmt::Display for Kind {
 }
 
 /// One failover, measured.
-struct Run {
+pub(super) struct Run {
     kind: Kind,
     phases: Phases,
-    total: Millis,
+    pub(super) total: Millis,
+}
+
+impl Run {
+    pub(super) fn heading(first: &str) -> String {
+        let titles = Part::ALL.map(|part| part.title().to_owned());
+        line(first, "SPARE", titles.into_iter().chain(["TOTAL".to_owned()]))
+    }
+
+    pub(super) fn line(&self, first: usize) -> String {
+        let lengths = Part::ALL.map(|part| self.phases.length(part)).into_iter().chain([self.total]);
+        line(&first.to_string(), &self.kind.to_string(), lengths.map(seconds))
+    }
 }
 
 /// Measures so many of each kind.
@@ -46,15 +58,13 @@ struct Run {
 /// # Errors
 /// [`DemoError`] if one does not come about or breaks a promise, or if it is not as quick as it has to be.
 pub async fn bench(lab: &Lab, runs: usize, tell: &dyn Fn(&str)) -> Result<(), DemoError> {
-    let titles = Part::ALL.map(|part| part.title().to_owned());
     tell("\nall processors of a node stand still; seconds");
-    tell(&line("RUN", "SPARE", titles.into_iter().chain(["TOTAL".to_owned()])));
+    tell(&Run::heading("RUN"));
     let mut measured = vec![];
     for number in 1..=runs {
         for kind in [Kind::Cold, Kind::Hot] {
-            let run = one(lab, kind).await?;
-            let lengths = Part::ALL.map(|part| run.phases.length(part)).into_iter().chain([run.total]);
-            tell(&line(&number.to_string(), &kind.to_string(), lengths.map(seconds)));
+            let run = one(lab, 1, kind).await?;
+            tell(&run.line(number));
             measured.push(run);
         }
     }
@@ -63,7 +73,8 @@ pub async fn bench(lab: &Lab, runs: usize, tell: &dyn Fn(&str)) -> Result<(), De
     judge(&measured, tell)
 }
 
-async fn one(lab: &Lab, kind: Kind) -> Result<Run, DemoError> {
+/// Lets the instance's node hang, and repairs the lab afterwards.
+pub(super) async fn one(lab: &Lab, instance: u8, kind: Kind) -> Result<Run, DemoError> {
     let wanted = match kind {
         Kind::Cold => Start::PowerOn,
         Kind::Hot => {
@@ -71,10 +82,10 @@ async fn one(lab: &Lab, kind: Kind) -> Result<Run, DemoError> {
             Start::Kexec
         }
     };
-    let moving = Moving::begin(lab, 1).await?;
+    let moving = Moving::begin(lab, instance).await?;
     lab.fault(moving.from, Fault::Hang).await?;
-    let moved = moving.end(lab).await?;
-    let plan = lab.members.newest_failover("web-1").await?;
+    let moved = lab.loses_nothing(moving).await?;
+    let plan = lab.members.newest_failover(&format!("web-{instance}")).await?;
     if plan.decision.start != wanted {
         let got = plan.decision.start;
         return Err(DemoError::Unexpected(format!("{moved}, by {got:?} and not by {wanted:?}")));

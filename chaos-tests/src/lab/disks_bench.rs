@@ -1,18 +1,17 @@
 //! What a local disk with a copy costs, beside the same system on a network volume (web-2): writing, and coming back.
 
-use super::bench::{millis, ratio};
+use super::bench::{Kind, Run, millis, one, ratio};
 use super::disks::change;
 use super::lab::Lab;
-use super::moving::Moving;
 use super::phases::seconds;
 use crate::demo::DemoError;
 use crate::demo::table::{spread, table};
-use crate::rack::Fault;
-use policies::{Millis, Start};
+use policies::Millis;
 use std::time::Duration;
 
 /// What a failover from a local disk may take of the time of one from a network volume, in percent.
 const PERCENT_MAX: u64 = 130;
+const KINDS: [Kind; 2] = [Kind::Hot, Kind::Cold];
 
 /// Measures each thing so many times, in a lab with a peer whose disk is not protected yet.
 ///
@@ -33,11 +32,10 @@ pub async fn bench_disks(lab: &Lab, runs: usize, tell: &dyn Fn(&str)) -> Result<
         row("write 100 MiB: network volume", &volume, &bare),
         row("write 100 MiB: mirrored", &times(1).await?, &bare),
     ];
-    // The peer goes first: a spare that fills its disk would slow it down.
-    let peer = failovers(lab, 2, runs, tell).await?;
-    let local = failovers(lab, 1, runs, tell).await?;
+    tell(&Run::heading("WEB"));
+    let [peer, local] = failovers(lab, runs, tell).await?;
     let mut missed = vec![];
-    for ((spare, peer), local) in ["hot", "cold"].into_iter().zip(peer).zip(local) {
+    for ((spare, peer), local) in KINDS.into_iter().zip(peer).zip(local) {
         rows.push(row(&format!("{spare} spare: network volume"), &peer, &peer));
         rows.push(row(&format!("{spare} spare: local disk"), &local, &peer));
         if median(&local).0 * 100 > median(&peer).0 * PERCENT_MAX {
@@ -50,29 +48,18 @@ pub async fn bench_disks(lab: &Lab, runs: usize, tell: &dyn Fn(&str)) -> Result<
     if missed.is_empty() { Ok(()) } else { Err(DemoError::Unexpected(missed.join("; "))) }
 }
 
-/// From a hang to the first answer, on hot and on cold spares by turns.
-async fn failovers(
-    lab: &Lab,
-    instance: u8,
-    runs: usize,
-    tell: &dyn Fn(&str),
-) -> Result<[Vec<Millis>; 2], DemoError> {
-    let mut all = [vec![], vec![]];
+/// From a hang to the first answer: the peer's and the local disk's, on each kind of spare. By turns, as this computer's speed drifts.
+async fn failovers(lab: &Lab, runs: usize, tell: &dyn Fn(&str)) -> Result<[[Vec<Millis>; 2]; 2], DemoError> {
+    let mut all: [[Vec<Millis>; 2]; 2] = Default::default();
     for _ in 0..runs {
-        for (times, wanted) in all.iter_mut().zip([Start::Kexec, Start::PowerOn]) {
-            if wanted == Start::Kexec {
-                lab.warm().await?;
+        // A spare that fills its disk would slow the peer down.
+        lab.whole().await?;
+        for (of_instance, instance) in all.iter_mut().zip([2, 1]) {
+            for (times, kind) in of_instance.iter_mut().zip(KINDS) {
+                let run = one(lab, instance, kind).await?;
+                tell(&run.line(instance.into()));
+                times.push(run.total);
             }
-            let moving = Moving::begin(lab, instance).await?;
-            lab.fault(moving.from, Fault::Hang).await?;
-            let moved = lab.loses_nothing(moving).await?;
-            let start = lab.members.newest_failover(&format!("web-{instance}")).await?.decision.start;
-            if start != wanted {
-                return Err(DemoError::Unexpected(format!("{moved}, by {start:?} and not by {wanted:?}")));
-            }
-            tell(&format!("{:<4}  {moved}", if wanted == Start::Kexec { "hot" } else { "cold" }));
-            times.push(moved.took());
-            lab.repair().await?;
         }
     }
     Ok(all)
