@@ -1,17 +1,12 @@
 //! The leader's side of local disks: answers guards, and tells operators about copies (`docs/local-disks.md`).
 
-use crate::api::ApiState;
 use crate::api::answers::Attention;
 use crate::clock;
-use crate::runtime::Question;
 use policies::{
-    ClusterState, Command, DiskAnswer, DiskReport, InstanceRecord, NodeId, Proposal, VolumeLogin, Wall,
-    causes,
+    ClusterState, Command, DiskAnswer, DiskReport, InstanceRecord, NodeId, Proposal, Wall, causes,
 };
 use raft_store::Store;
 use std::time::Duration;
-use tokio::sync::oneshot;
-use tokio::time::Instant;
 
 /// For the storage to answer while a request waits.
 pub(crate) const STORAGE_MAX: Duration = Duration::from_secs(8);
@@ -31,28 +26,6 @@ pub async fn answer(store: &Store, node: &NodeId, report: Option<DiskReport>) ->
         }
     }
     Ok(store.read(|state| state.disk_answer(node)))
-}
-
-/// How the node logs in to the copy of its disk.
-pub(crate) async fn login(state: &ApiState, node: &NodeId) -> Result<VolumeLogin, String> {
-    let found = state.store.read(|state| {
-        let volume = state.disk_volume(node)?;
-        let holder = state.nodes.get(node)?.node.known_to(state.providers.get(&volume.provider)?)?;
-        Some((volume.clone(), holder.to_owned()))
-    });
-    let (volume, holder) = found.ok_or_else(|| format!("{node} has no volume for a local disk"))?;
-    ask(state, |answer| Question::Login(volume, holder, Instant::now() + STORAGE_MAX, answer)).await
-}
-
-/// Asks the storage through the runtime, which keeps a client for each provider.
-pub(crate) async fn ask<T>(
-    state: &ApiState,
-    question: impl FnOnce(oneshot::Sender<Result<T, String>>) -> Question,
-) -> Result<T, String> {
-    let (answer, answered) = oneshot::channel();
-    let gone = || "this member is starting or stopping".to_owned();
-    state.ask.send(question(answer)).await.map_err(|_| gone())?;
-    answered.await.map_err(|_| gone())?
 }
 
 /// Copies that need an operator. One that is only behind or being made stands in the coverage.

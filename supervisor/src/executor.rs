@@ -223,11 +223,8 @@ impl<O: Outside> Executor<O> {
         cloud: Result<Box<Provider>, Refusal>,
         deadline: Instant,
     ) -> impl Future<Output = Result<Census, String>> + Send + use<O> {
-        let provider = cloud.and_then(|cloud| self.outside.provider(&cloud));
-        async move {
-            let provider = provider.map_err(|refusal| refusal.to_string())?;
-            provider.census(deadline).await.map_err(|error| policies::causes(&error))
-        }
+        let provider = self.client(cloud);
+        async move { provider?.census(deadline).await.map_err(|error| policies::causes(&error)) }
     }
 
     /// Asks the storage how a holder logs in to a volume. Changes nothing.
@@ -238,11 +235,8 @@ impl<O: Outside> Executor<O> {
         holder: String,
         deadline: Instant,
     ) -> impl Future<Output = Result<VolumeLogin, String>> + Send + use<O> {
-        let provider = storage.and_then(|storage| self.outside.provider(&storage));
-        async move {
-            let provider = provider.map_err(|refusal| refusal.to_string())?;
-            provider.login(&volume, &holder, deadline).await.map_err(|error| policies::causes(&error))
-        }
+        let provider = self.client(storage);
+        async move { provider?.login(&volume, &holder, deadline).await.map_err(|error| policies::causes(&error)) }
     }
 
     /// Asks the storage whether it could put a volume back to a backup. Changes nothing.
@@ -253,15 +247,18 @@ impl<O: Outside> Executor<O> {
         backup: BackupId,
         deadline: Instant,
     ) -> impl Future<Output = Result<(), String>> + Send + use<O> {
-        let provider = storage.and_then(|storage| self.outside.provider(&storage));
+        let provider = self.client(storage);
         let wish = Wish::Restored { volume, name: SnapshotName::Backup(backup) };
         async move {
-            let provider = provider.map_err(|refusal| refusal.to_string())?;
-            provider.look(&wish, deadline).await.map(drop).map_err(|error| match error {
+            provider?.look(&wish, deadline).await.map(drop).map_err(|error| match error {
                 ProviderError::Refused { why, .. } => why.to_string(),
                 other => policies::causes(&other),
             })
         }
+    }
+
+    fn client(&self, provider: Result<Box<Provider>, Refusal>) -> Result<O::Provider, String> {
+        provider.and_then(|provider| self.outside.provider(&provider)).map_err(|refusal| refusal.to_string())
     }
 
     fn tool(&self, means: Means, action: &Action) -> Result<Tool<O>, Refusal> {

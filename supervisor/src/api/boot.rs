@@ -17,7 +17,7 @@ use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
 use ha_agent::disk::talk::{self, Question};
 use ha_agent::key::Key;
-use policies::{BootRole, Epoch, Mac, NodeId, ProviderId};
+use policies::{BootRole, Epoch, Mac, NodeId, ProviderId, VolumeLogin};
 use provisioning::ipxe;
 use raft_store::BarrierError;
 use serde::{Deserialize, Serialize};
@@ -179,10 +179,23 @@ async fn guard(
         }
         Question::Login => {
             leads(&state).await?;
-            reply.with(&crate::disks::login(&state, &node).await)
+            reply.with(&login(&state, &node).await)
         }
     };
     answer.map_err(|error| Problem::broken(error.to_string()))
+}
+
+/// How the node logs in to the copy of its disk.
+async fn login(state: &ApiState, node: &NodeId) -> Result<VolumeLogin, String> {
+    let found = state.store.read(|state| {
+        let volume = state.disk_volume(node)?;
+        let holder = state.nodes.get(node)?.node.known_to(state.providers.get(&volume.provider)?)?;
+        Some((volume.clone(), holder.to_owned()))
+    });
+    let (volume, holder) = found.ok_or_else(|| format!("{node} has no volume for a local disk"))?;
+    let deadline = Instant::now() + crate::disks::STORAGE_MAX;
+    let question = |answer| crate::runtime::Question::Login(volume, holder, deadline, answer);
+    state.answer(question).await.map_err(|problem| problem.error)?
 }
 
 /// The first script, from any member.

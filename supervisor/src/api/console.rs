@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use utoipa::{IntoParams, ToSchema};
 
 /// Says since when this member listens, or why not now.
@@ -119,11 +119,10 @@ pub(super) async fn find(state: &ApiState, name: &NodeId) -> Result<Arc<Console>
         }
         Some(true) => {}
     }
-    let (answer, console) = oneshot::channel();
-    let not_yet =
-        || Problem::new(Code::NotYet, "this member has not connected to the console yet", "try again");
-    state.ask.send(Question::Console(name.clone(), answer)).await.map_err(|_| not_yet())?;
-    console.await.map_err(|_| not_yet())
+    let console = state.answer(|answer| Question::Console(name.clone(), answer)).await;
+    console.map_err(|_| {
+        Problem::new(Code::NotYet, "this member has not connected to the console yet", "try again")
+    })
 }
 
 type Reader = (watch::Receiver<u64>, Arc<Console>, u64, Store);

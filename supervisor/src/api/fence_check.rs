@@ -10,7 +10,6 @@ use axum::Json;
 use axum::extract::{Path, State};
 use policies::{DeviceCheck, FenceDevice, FenceFault, FenceReadiness, Node, NodeId};
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
 /// Read and dropped: an unread body can end the connection before the answer.
@@ -56,10 +55,8 @@ pub(super) async fn start_check(
     Path(name): Path<String>,
     _: IgnoredBody,
 ) -> Result<Json<NodeCheck>, Problem> {
-    let (answer, started) = oneshot::channel();
-    let gone = || Problem::new(Code::NotYet, "this member is starting or stopping", "try again");
-    state.ask.send(Question::CheckFence(parse(&name)?, answer)).await.map_err(|_| gone())?;
-    started.await.map_err(|_| gone())?;
+    let node = parse(&name)?;
+    state.answer(|answer| Question::CheckFence(node, answer)).await?;
     last_check(State(state), Path(name)).await
 }
 

@@ -17,7 +17,6 @@ use provisioning::inventory::{Census, SpareRule, survey};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 use utoipa::{IntoParams, ToSchema};
 
@@ -139,11 +138,8 @@ pub(super) async fn compare(
 }
 
 async fn census(state: &ApiState, name: &ProviderId) -> Result<Census, Problem> {
-    let (answer, census) = oneshot::channel();
-    let gone = || Problem::new(Code::NotYet, "this member is starting or stopping", "try again");
-    let question = Question::Census(name.clone(), Instant::now() + INVENTORY_TIME_MAX, answer);
-    state.ask.send(question).await.map_err(|_| gone())?;
-    let census = census.await.map_err(|_| gone())?;
+    let deadline = Instant::now() + INVENTORY_TIME_MAX;
+    let census = state.answer(|answer| Question::Census(name.clone(), deadline, answer)).await?;
     census.map_err(|why| {
         let hint = "nothing was changed; docs/openstack.md lists the required permissions";
         Problem::new(Code::Rejected, format!("cannot read the inventory of {name}: {why}"), hint)

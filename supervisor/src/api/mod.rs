@@ -100,7 +100,7 @@ use proof::Shown;
 use raft_store::{BarrierError, Flight, Store};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 #[derive(Clone)]
 pub struct ApiState {
@@ -118,6 +118,16 @@ pub struct ApiState {
     pub tenants: Arc<Tenants>,
     pub config: Arc<Config>,
     pub kept: Arc<Kept>,
+}
+
+impl ApiState {
+    /// Asks the loop, and waits for its answer.
+    async fn answer<T>(&self, question: impl FnOnce(oneshot::Sender<T>) -> Question) -> Result<T, Problem> {
+        let (answer, answered) = oneshot::channel();
+        let gone = || Problem::new(Code::NotYet, "this member is starting or stopping", "try again");
+        self.ask.send(question(answer)).await.map_err(|_| gone())?;
+        answered.await.map_err(|_| gone())
+    }
 }
 
 /// All routes, with authentication, limits and metrics around them.

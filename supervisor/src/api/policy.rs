@@ -9,7 +9,7 @@ use super::change::{Body, checked};
 use super::facts::Facts;
 use super::gate::{Force, propose_gated};
 use super::read::{facts, parse};
-use super::{ApiState, Code, Problem};
+use super::{ApiState, Problem};
 use crate::auth::Caller;
 use crate::clock;
 use crate::runtime::Question;
@@ -21,7 +21,6 @@ use policies::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use tokio::sync::oneshot;
 use utoipa::ToSchema;
 
 /// A policy change: individual keys, or the whole content.
@@ -246,10 +245,7 @@ pub(super) async fn plan(
     Body(policing): Body<Policing>,
 ) -> Result<Json<PolicyPlan>, Problem> {
     let name: PolicyId = parse(&name)?;
-    let (answer, engine) = oneshot::channel();
-    let gone = || Problem::new(Code::NotYet, "this member is starting or stopping", "try again");
-    state.ask.send(Question::Brain(answer)).await.map_err(|_| gone())?;
-    let engine = engine.await.map_err(|_| gone())?;
+    let engine = state.answer(Question::Brain).await?;
     let (policy, check) = new_policy(engine.state(), &name, policing)?;
     engine.state().check_version(&name, check).map_err(|why| Problem::rejected(&why))?;
     let preview =
@@ -334,7 +330,7 @@ mod tests {
         let problem = new_policy(&state, &name, change("detection.suspect_afetr", "1s")).unwrap_err();
         assert!(problem.error.contains("detection.suspect_after"), "{problem:?}");
         let nothing = Policing { changes: vec![], policy: None, check: None, reason: String::new() };
-        assert_eq!(new_policy(&state, &name, nothing).unwrap_err().code, Code::BadRequest);
+        assert_eq!(new_policy(&state, &name, nothing).unwrap_err().code, crate::api::Code::BadRequest);
         let new: PolicyId = "mine".parse().unwrap();
         assert_eq!(new_policy(&state, &new, change("detection.reprobe_count", "5")).unwrap().1, None);
     }

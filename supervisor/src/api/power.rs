@@ -8,7 +8,7 @@ use super::answers::{Committed, LevelPower, NodePower};
 use super::change::{Body, Order, Reason, checked, propose};
 use super::fence_check::has_own_bmc;
 use super::read::parse;
-use super::{ApiState, Code, Problem};
+use super::{ApiState, Problem};
 use crate::auth::Caller;
 use crate::runtime::Question;
 use axum::extract::{Path, State};
@@ -18,7 +18,6 @@ use policies::{Command, Hand, Identity, NodeId, Power, Refusal};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::time::Duration;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 use utoipa::ToSchema;
 
@@ -41,12 +40,9 @@ pub(super) async fn look(
     let name: NodeId = parse(&name)?;
     let record = state.store.read(|state| state.nodes.get(&name).cloned());
     let record = record.ok_or_else(|| Problem::not_there(&format!("node {name}"), "node list"))?;
-    let (answer, looks) = oneshot::channel();
-    let gone = || Problem::new(Code::NotYet, "this member is starting or stopping", "try again");
     // A BMC that hangs is reported beside the others, before the request itself times out.
     let deadline = Instant::now() + Duration::from_millis(state.config.api.request_time_max.0) * 3 / 4;
-    state.ask.send(Question::Power(name.clone(), deadline, answer)).await.map_err(|_| gone())?;
-    let looks = looks.await.map_err(|_| gone())?;
+    let looks = state.answer(|answer| Question::Power(name.clone(), deadline, answer)).await?;
     let levels = record.node.fencing.iter().zip(looks).enumerate().map(|(at, (device, look))| {
         let told = level(&record.node.identity_at(at), device.place(), look);
         LevelPower { trouble: told.trouble.or_else(|| record.distrust(at, crate::clock::wall())), ..told }

@@ -57,5 +57,6 @@ async fn can_restore(
     if !provider.kind.manages_volumes() {
         return Ok(());
     }
-    crate::disks::ask(state, |answer| Question::Restorable(volume.clone(), backup, deadline, answer)).await
+    let question = |answer| Question::Restorable(volume.clone(), backup, deadline, answer);
+    state.answer(question).await.map_err(|problem| problem.error)?
 }
