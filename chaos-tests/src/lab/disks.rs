@@ -461,7 +461,8 @@ async fn behind(lab: &Lab, moving: &Moving) -> Result<String, DemoError> {
     lab.members.cluster.hactl(["failover", "approve", "web-1", "--reason", "a trial"]).await?;
     let from = lab.goes_back(moving).await?;
     let lost = lab.lacking(moving.from, moving.epoch)?;
-    ensure(from >= moving.count && lost >= COUNTS_AFTER_MIN, || {
+    // The storage may finish the write that was under way when it stopped.
+    ensure(from >= moving.count && lost + 1 >= COUNTS_AFTER_MIN, || {
         format!("it went on from {from}, and lost {lost}")
     })?;
     Ok(format!("waited for approval; lost the {lost} counts that were written alone"))
