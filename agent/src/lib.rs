@@ -26,6 +26,7 @@ pub mod key;
 mod learner;
 pub mod mark;
 pub mod roster;
+pub mod sealed;
 pub mod standby;
 pub mod watchdog;
 pub mod watched;

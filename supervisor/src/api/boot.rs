@@ -15,8 +15,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router, middleware};
-use ha_agent::disk::talk::{self, Question};
+use ha_agent::disk::talk::Question;
 use ha_agent::key::Key;
+use ha_agent::sealed::DISKS;
 use policies::{BootRole, Epoch, Mac, NodeId, ProviderId, VolumeLogin};
 use provisioning::ipxe;
 use raft_store::BarrierError;
@@ -36,7 +37,7 @@ pub fn boot_router(state: ApiState) -> Router {
         .route("/boot/mac/{mac}", get(role_of_mac))
         .route("/boot/mac/{mac}/ipxe", get(script))
         .route_layer(by_leader)
-        .route("/boot/disk/{node}", post(guard).layer(DefaultBodyLimit::max(talk::BYTES_MAX)))
+        .route("/boot/disk/{node}", post(guard).layer(DefaultBodyLimit::max(DISKS.bytes_max)))
         .route("/boot/start/{provider}", get(start))
         .layer(middleware::from_fn_with_state(state.clone(), limit_time))
         .layer(middleware::from_fn_with_state(state.clone(), count))
@@ -165,7 +166,7 @@ async fn guard(
     let sealed = state.store.read(|it| it.nodes.get(&node)?.node.agent_key.clone());
     let text = sealed.and_then(|sealed| state.seal.open(Secret::AgentKey(&node), &sealed).ok());
     let key = text.and_then(|text| std::str::from_utf8(&text).ok()?.parse::<Key>().ok());
-    let Some((question, reply)) = key.and_then(|key| talk::read_question(&body, key)) else {
+    let Some((question, reply)) = key.and_then(|key| DISKS.read_request(&body, key)) else {
         let error = format!("the request is not signed with the agent key of {node}");
         return Err(Problem::bad_request(
             error,
