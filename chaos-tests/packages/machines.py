@@ -9,17 +9,21 @@ import signal
 import subprocess
 import threading
 import time
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 PASSWORD = "bmc-secret"
 RUN = Path("/run/machines")
+T = TypeVar("T")
 
 
-def sh(script):
+def sh(script: str) -> str:
     return subprocess.run(["bash", "-ec", script], check=True, stdout=subprocess.PIPE, text=True).stdout
 
 
-def until(what, holds, seconds=150):
+def until(what: str, holds: Callable[[], T | None], seconds: float = 150) -> T:
     deadline = time.monotonic() + seconds
     while not (found := holds()):
         assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
@@ -28,7 +32,7 @@ def until(what, holds, seconds=150):
 
 
 @contextlib.contextmanager
-def site(work, addresses):
+def site(work: Path, addresses: dict[str, str]) -> Iterator[dict[str, "Machine"]]:
     """Running machines by name, with root's SSH key on each and the packages in /root."""
     assert os.getpid() == 1, "start this through chaos-tests/packages/test"
     sh(f"""mount -t tmpfs none /run; mkdir {RUN}; ip link set lo up
@@ -40,11 +44,11 @@ def site(work, addresses):
         for machine in machines.values():
             machine.start()
         for machine in machines.values():
-            until(f"{machine.name} boots (see {machine.log})", lambda: machine.succeeds("systemctl is-active multi-user.target"))
+            until(f"{machine.name} boots (see {machine.log})", partial(machine.succeeds, "systemctl is-active multi-user.target"))
         yield machines
 
 
-def own_cgroups():
+def own_cgroups() -> list[Path]:
     """This process's cgroups in the hierarchies that systemd manages."""
     top = Path("/sys/fs/cgroup")
     mounts = {"": top} if (top / "cgroup.procs").exists() else {"": top / "unified", "name=systemd": top / "systemd"}
@@ -53,10 +57,11 @@ def own_cgroups():
 
 
 class Machine:
-    def __init__(self, work, name, address):
+    def __init__(self, work: Path, name: str, address: str) -> None:
         self.name, self.address, self.work, self.log = name, address, work, work / f"{name}.log"
         self.dir, self.root = RUN / name, RUN / name / "root"
-        self.process, self.is_hung = None, False
+        self.process: subprocess.Popen[bytes] | None = None
+        self.is_hung = False
         self.power = threading.RLock()
         # Without a systemd outside, each container needs a cgroup made for it.
         self.cgroups = [own / f"ha-test-{os.urandom(4).hex()}-{name}" for own in own_cgroups()]
@@ -74,7 +79,7 @@ class Machine:
             mkdir etc/systemd/system/service.d
             printf '[Service]\\nNice=0\\nOOMScoreAdjust=0\\n' > etc/systemd/system/service.d/test.conf""")
 
-    def start(self):
+    def start(self) -> None:
         if self.is_on():
             return
         self.kill()
@@ -84,42 +89,44 @@ class Machine:
         self.process = subprocess.Popen(["bash", "-ec", enter + boot], stdin=subprocess.DEVNULL)
         sh(f"nft delete element ip site dead {{ {self.address} }}")
 
-    def is_on(self):
+    def is_on(self) -> bool:
         return self.is_hung or self.process is not None and self.process.poll() is None
 
-    def init(self):
+    def init(self) -> str | None:
         """The process id of its systemd, or None."""
+        assert self.process, f"{self.name} is off"
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
-            children = Path("/proc/{0}/task/{0}/children".format(self.process.pid)).read_text().split()
+            children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split()
             return next((pid for pid in children if Path(f"/proc/{pid}/comm").read_text() == "systemd\n"), None)
+        return None
 
-    def kill(self, hang=False):
+    def kill(self, hang: bool = False) -> None:
         """Ends it without a shutdown. If it hangs, its BMC still reads power on."""
         with self.power:
             sh(f"nft add element ip site dead {{ {self.address} }}")
-            if self.process:
-                until(f"{self.name} has started or ended", lambda: self.process.poll() is not None or self.init())
+            if process := self.process:
+                until(f"{self.name} has started or ended", lambda: process.poll() is not None or self.init())
                 if pid := self.init():
                     os.kill(int(pid), signal.SIGKILL)
-                self.process.wait()
+                process.wait()
                 sh(f"find {' '.join(map(str, self.cgroups))} -depth -type d -delete")
             self.process, self.is_hung = None, hang
 
-    def close(self):
+    def close(self) -> None:
         self.kill()
         sh(f"journalctl --quiet --root {self.root} >> {self.log}")
 
-    def attempt(self, script, stdin=""):
+    def attempt(self, script: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         pid = until(f"{self.name} runs (see {self.log})", self.init, 30)
         env = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin", "HOME": "/root", "DEBIAN_FRONTEND": "noninteractive"}
         command = ["nsenter", "--target", pid, "--mount", "--uts", "--ipc", "--pid", "bash", "-ec", f"cd\n{script}"]
         return subprocess.run(command, env=env, input=stdin, text=True, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                               timeout=300, start_new_session=True)
 
-    def succeeds(self, script):
+    def succeeds(self, script: str) -> bool:
         return self.attempt(script).returncode == 0
 
-    def run(self, script, stdin=""):
+    def run(self, script: str, stdin: str = "") -> str:
         print(f"{self.name}# {script}")
         ended = self.attempt(script, stdin)
         print(ended.stdout, end="")
@@ -133,7 +140,7 @@ class Machine:
 class Bmc:
     """ipmi_sim calls a program for `get power` and `set power N`. That program asks us through a pair of pipes."""
 
-    def __init__(self, machine, address):
+    def __init__(self, machine: Machine, address: str) -> None:
         self.machine, self.guid, folder = machine, os.urandom(16).hex(), machine.dir
         (folder / "chassis").write_text(f'#!/bin/sh\necho "$*" > {folder}/ask\ncat {folder}/answer\n')
         (folder / "bmc.emu").write_text("mc_setbmc 0x20\nmc_add 0x20 0 no-device-sdrs 0x23 9 8 0x9f 0x1291 0xf02\n"
@@ -153,7 +160,7 @@ class Bmc:
         self.process = subprocess.Popen("ipmi_sim -n -c lan.conf -f bmc.emu -s .".split(), cwd=folder, stdin=subprocess.DEVNULL)
         until(f"the BMC at {address} listens", lambda: sh(f"ss -Hlun src {address}:623"))
 
-    def serve(self):
+    def serve(self) -> None:
         while True:
             asked, answer = (self.machine.dir / "ask").read_text().split(), ""
             with self.machine.power:

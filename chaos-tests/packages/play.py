@@ -8,6 +8,8 @@ import subprocess
 import sys
 import threading
 import uuid
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 from machines import PASSWORD, RUN, Bmc, sh, site, until
@@ -18,11 +20,11 @@ GROUPS = {"members": MEMBERS, "servers": SERVERS}
 # ipmi_sim lacks cipher suite 17, so we do what the guide says to do with such a BMC.
 OLD_BMC = "--cipher-suite 3"
 COMMANDS_MAX, WORDS_MAX = 25, 1500
-notices = []
+notices: list[tuple[str, str]] = []
 
 
 class Receiver(http.server.BaseHTTPRequestHandler):
-    def do_POST(self):
+    def do_POST(self) -> None:
         body = json.loads(self.rfile.read(int(self.headers["content-length"])))
         print("webhook:", body["text"])
         notices.extend((notice["name"], notice["status"]) for notice in body["notices"])
@@ -30,32 +32,32 @@ class Receiver(http.server.BaseHTTPRequestHandler):
         self.end_headers()
 
 
-def section(page, title):
+def section(page: str, title: str) -> str:
     return Path("docs", page).read_text().split(f"\n## {title}\n")[1].split("\n## ")[0]
 
 
-def commands(text, on=None):
+def commands(text: str, on: str = "") -> Iterator[tuple[str, str]]:
     """Each `PROMPT# command` of the console blocks, once for each machine that it runs on."""
     for block in re.findall(r"^```console\n(.*?)^```", text, re.M | re.S):
         _, *parts = re.split(r"^([a-z0-9-]*)# ", block, flags=re.M)
-        for prompt, command in zip(parts[::2], parts[1::2]):
+        for prompt, command in zip(parts[::2], parts[1::2], strict=True):
             yield from ((name, command.strip()) for name in GROUPS.get(prompt, [prompt or on]))
 
 
-def count(text):
+def count(text: str) -> int:
     """Each side of a pipe or a list counts, and each substitution. A loop would hide commands."""
     lines = [command.replace("\\\n", "") for _, command in commands(text)]
     assert not any(re.search(r"\b(do|xargs)\b", line) for line in lines)
     return sum(len(re.split(r"[&|;\n]+|[$<]\(|`", line)) for line in lines)
 
 
-def printed_join(name, output):
-    return re.search(rf"ha-agent join {name} .*", output)[0]
+def printed_join(name: str, output: str) -> str:
+    return str(re.findall(rf"ha-agent join {name} .*", output)[0])
 
 
-def play(text, typed="", on=None):
+def play(text: str, typed: str = "", on: str = "") -> list[str]:
     """Runs the commands of a text. Returns each one's output."""
-    outputs = []
+    outputs: list[str] = []
     for name, command in commands(text, on):
         if command == "ha-agent join ...":
             command = printed_join(name, "".join(outputs))
@@ -69,16 +71,16 @@ def play(text, typed="", on=None):
     return outputs
 
 
-def scrape():
+def scrape() -> str:
     curl = "curl -sS --cacert /var/lib/ha/ca.pem --cert /var/lib/ha/admin.pem --key /var/lib/ha/admin.key"
     return first.attempt(curl + "".join(f" https://{address}:7201/metrics" for address in MEMBERS.values())).stdout
 
 
-def all_members_are_up():
+def all_members_are_up() -> None:
     until("the leader hears all members", lambda: len(re.findall(r"^ha_member_up.* 1$", scrape(), re.M)) == 3)
 
 
-def the_guide_leads_to_an_armed_cluster():
+def the_guide_leads_to_an_armed_cluster() -> None:
     guide = Path("docs/getting-started.md").read_text()
     # `lab inside` plays the other set-up, which needs volumes that move.
     setup, inside = (section("getting-started.md", title) for title in ("Separate members", "Three servers and a spare"))
@@ -98,7 +100,7 @@ def the_guide_leads_to_an_armed_cluster():
     assert "\nha_armed 1" in scrape()
 
 
-def a_key_is_replaced_and_no_journal_has_a_secret():
+def a_key_is_replaced_and_no_journal_has_a_secret() -> None:
     server, join = hosts["db-1"], printed_join("db-1", hosts["sup-3"].run("hactl node join-code db-1"))
     assert "maintenance" in server.run(f"! {join}")
     first.run("hactl node maintenance on db-1 --reason 'new key'")
@@ -111,25 +113,25 @@ def a_key_is_replaced_and_no_journal_has_a_secret():
         assert "heartbeat" in journal and not any(secret in journal for secret in secrets)
 
 
-def an_old_bmc_is_refused_with_the_option_that_helps():
+def an_old_bmc_is_refused_with_the_option_that_helps() -> None:
     assert OLD_BMC in first.run("! hactl node add db-9 --address 10.0.1.11 --bmc 10.0.9.11 --user ha", PASSWORD)
 
 
-def the_example_inventory_is_valid():
+def the_example_inventory_is_valid() -> None:
     guids = "".join(f"s/<GUID of {name}>/{str(uuid.UUID(bmc.guid)).upper()}/;" for name, bmc in bmcs.items())
     first.run(f"sed '{guids}' /usr/share/ha-supervisor/inventory.toml | hactl apply -f - --dry-run --force")
 
 
-def the_rehearsal_moves_an_instance_and_back():
+def the_rehearsal_moves_an_instance_and_back() -> None:
     play(section("getting-started.md", "Rehearse a failover"))
 
 
-def monitoring_is_set_up():
+def monitoring_is_set_up() -> None:
     threading.Thread(target=http.server.HTTPServer(("127.0.0.1", 8065), Receiver).serve_forever, daemon=True).start()
     play(section("monitoring.md", "Webhook"), "http://127.0.0.1:8065/hooks/key")
     assert notices.count(("HaTest", "event")) == 3
     page = section("monitoring.md", "Prometheus")
-    (RUN / "ha-token").write_text(re.search(r"hat_\w+", play(page)[0])[0])
+    (RUN / "ha-token").write_text(re.findall(r"hat_\w+", play(page)[0])[0])
     config = page.split("```yaml\n")[1].split("```")[0].replace("/etc/prometheus", str(RUN))
     (RUN / "prometheus.yml").write_text(config + "global: {scrape_interval: 5s, evaluation_interval: 5s}\n")
     sh(f"cd {first.root}; cp var/lib/ha/ca.pem {RUN}/ha-ca.pem; cp usr/share/ha-supervisor/alerts.yml {RUN}/ha-alerts.yml")
@@ -138,16 +140,16 @@ def monitoring_is_set_up():
     until("Prometheus scrapes all members", lambda: query("sum(up) == 3"))
 
 
-def query(expression):
+def query(expression: str) -> str:
     command = ["promtool", "query", "instant", "http://127.0.0.1:9090", expression]
     return subprocess.run(command, stdout=subprocess.PIPE, text=True).stdout.strip()
 
 
-def fires(alert):
+def fires(alert: str) -> str:
     return query(f'ALERTS{{alertname="{alert}",alertstate="firing"}}')
 
 
-def a_dead_server_is_replaced_and_reported():
+def a_dead_server_is_replaced_and_reported() -> None:
     assert not fires("HaFailoverHappened")
     notices.clear()
     hosts["db-2"].kill(hang=True)
@@ -155,12 +157,12 @@ def a_dead_server_is_replaced_and_reported():
     assert not hosts["db-2"].is_on() and hosts["spare-1"].is_on()
     until("the alert fires", lambda: fires("HaFailoverHappened"))
     for name in MEMBERS:
-        until("the end is logged", lambda: hosts[name].succeeds("journalctl -u ha-supervisord -g 'billing runs on spare-1'"))
+        until("the end is logged", partial(hosts[name].succeeds, "journalctl -u ha-supervisord -g 'billing runs on spare-1'"))
         journal = hosts[name].run("journalctl -u ha-supervisord -o cat -g phase=")
         assert re.findall(r"^ INFO .* phase=(\w+)", journal, re.M)[-5:] == "reserved fencing moving starting done".split()
 
 
-def a_dead_member_and_a_dead_bmc_are_reported():
+def a_dead_member_and_a_dead_bmc_are_reported() -> None:
     hosts["sup-3"].kill()
     bmcs["db-1"].process.send_signal(signal.SIGSTOP)
     until("the webhook hears of the member", lambda: ("HaMemberDown", "firing") in notices)
@@ -177,7 +179,7 @@ def a_dead_member_and_a_dead_bmc_are_reported():
     assert any(hosts[name].succeeds("journalctl -u ha-supervisord -p warning -g 'm3 is down'") for name in MEMBERS)
 
 
-def the_storage_daemon_runs_with_its_example():
+def the_storage_daemon_runs_with_its_example() -> None:
     host = hosts["sup-2"]
     host.run("apt-get install -y ./ha-storage_*.deb; truncate -s 8M /srv/web-root; ! systemctl is-active ha-storage")
     host.run("sed 's/10.78.0.1/10.0.0.2/; s#/dev/vg0#/srv#; /^snapshot_program/d; /^backing/a backing_type = \"cached\"' "
@@ -188,8 +190,10 @@ def the_storage_daemon_runs_with_its_example():
     until("it answers", lambda: host.succeeds("curl --cacert /etc/ha-storage/cert.pem https://sup-2:7400"))
 
 
-def an_upgrade_with_renewed_certificates_moves_nothing():
-    facts = lambda name: set(re.findall(rf"^{name}.*", scrape(), re.M))
+def an_upgrade_with_renewed_certificates_moves_nothing() -> None:
+    def facts(name: str) -> set[str]:
+        return set(re.findall(rf"^{name}.*", scrape(), re.M))
+
     placed, dates = facts("ha_(?:instance_info|failover_start|armed)"), facts("ha_certificate_expiry")
     play(section("users.md", "Renewing certificates"))
     members = [(name, "ha-supervisor", "ha-supervisord") for name in MEMBERS]
@@ -206,7 +210,7 @@ def an_upgrade_with_renewed_certificates_moves_nothing():
     assert notices.count(("HaFailoverDone", "event")) == 1
 
 
-def removal_keeps_data_and_endangers_no_server():
+def removal_keeps_data_and_endangers_no_server() -> None:
     server, member = hosts["db-1"], hosts["sup-3"]
     assert "would power this server off" in server.run("! apt-get remove -y ha-agent")
     first.run("hactl node maintenance on db-1 --reason removal")
@@ -215,7 +219,7 @@ def removal_keeps_data_and_endangers_no_server():
     member.run("apt-get purge -y ha-supervisor; ! systemctl is-active ha-supervisord")
     # The same member comes back from the other two formats. Debian's rpm knows none of the dependencies.
     start = "systemctl enable --now ha-supervisord"
-    rejoined = lambda: first.succeeds("cd /var/lib/ha; curl -f --cacert ca.pem --cert admin.pem --key admin.key https://10.0.0.3:7201/healthz")
+    rejoined = partial(first.succeeds, "cd /var/lib/ha; curl -f --cacert ca.pem --cert admin.pem --key admin.key https://10.0.0.3:7201/healthz")
     member.run(f"rpm --install --nodeps ha-*.rpm; {start}")
     until("it has a leader", rejoined)
     member.run("rpm --erase ha-supervisor ha-agent ha-storage; ! systemctl is-active ha-supervisord")

@@ -2,9 +2,10 @@
 
 import base64
 import time
+from collections.abc import Callable
 from http.client import HTTPConnection
 
-from common import Trial, connect, leader, request, settle, timed, until
+from common import Members, Rows, Trial, connect, leader, request, settle, timed, until
 from ours import Cluster
 
 WARM_UP, COMMITS = 20, 200
@@ -13,7 +14,7 @@ WARM_UP, COMMITS = 20, 200
 class Etcd:
     HOSTS = {n: f"127.58.0.{n}" for n in (1, 2, 3)}
 
-    def __init__(self, trial, options=""):
+    def __init__(self, trial: Trial, options: str = "") -> None:
         peers = ",".join(f"e{n}=http://{host}:2380" for n, host in self.HOSTS.items())
         self.processes = {
             n: trial.start(f"e{n}", f"etcd --name e{n} --initial-cluster {peers} {options}"
@@ -23,26 +24,27 @@ class Etcd:
         }
         until("etcd", lambda: all(request(member, "GET", "/health") for member in connect(self).values()))
 
-    def connect(self, n):
+    def connect(self, n: int) -> HTTPConnection:
         return HTTPConnection(self.HOSTS[n], 2379, timeout=10)
 
-    def leads(self, _, connection):
+    def leads(self, _: int, connection: HTTPConnection) -> bool:
         status = request(connection, "POST", "/v3/maintenance/status", {})
-        return status.get("leader") == status["header"]["member_id"]
+        return bool(status.get("leader") == status["header"]["member_id"])
 
-    def commit(self, connection, serial):
+    def commit(self, connection: HTTPConnection, serial: int) -> None:
         key, value = (base64.b64encode(text.encode()).decode() for text in ("node-2", str(serial)))
         request(connection, "POST", "/v3/kv/put", {"key": key, "value": value})
 
 
-def rows(runs):
+def rows(runs: int) -> Rows:
     default, tuned = "etcd, default", "etcd, 250 ms election timeout"
-    systems = {
+    systems: dict[str, Callable[[Trial], Members]] = {
         "ours": Cluster,
         default: Etcd,
         tuned: lambda trial: Etcd(trial, "--heartbeat-interval 50 --election-timeout 250"),
     }
-    commits, takeovers = ({name: [] for name in systems} for _ in range(2))
+    commits: dict[str, list[float]] = {name: [] for name in systems}
+    takeovers: dict[str, list[float]] = {name: [] for name in systems}
     for _ in range(runs):
         for name, start in systems.items():
             with Trial("commit") as trial:
@@ -56,7 +58,7 @@ def rows(runs):
         yield "leader killed to next commit", "s", takeovers["ours"], name, takeovers[name]
 
 
-def takeover(cluster):
+def takeover(cluster: Members) -> float:
     connections = connect(cluster)
     for connection in connections.values():
         connection.connect()

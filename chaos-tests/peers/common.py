@@ -7,23 +7,40 @@ import re
 import subprocess
 import tempfile
 import time
+from collections.abc import Callable, Iterator, Sequence
+from http.client import HTTPConnection
 from pathlib import Path
+from typing import Any, Protocol, TypeVar
 
 HERE = Path(__file__).parent
+T = TypeVar("T")
+Process = subprocess.Popen[bytes]
+# What was measured, its unit, our samples, the peer, its samples.
+Rows = Iterator[tuple[str, str, Sequence[float], str, Sequence[float]]]
+
+
+class Members(Protocol):
+    """A cluster that elects a leader and commits: ours, or etcd."""
+
+    processes: dict[int, Process]
+
+    def connect(self, n: int, /) -> HTTPConnection: ...
+    def leads(self, n: int, connection: HTTPConnection, /) -> bool: ...
+    def commit(self, connection: HTTPConnection, serial: int, /) -> None: ...
 
 
 class Failed(Exception):
     """A command, request or check failed."""
 
 
-def run(command, *more, timeout=120):
+def run(command: str, *more: str | Path, timeout: float = 120) -> str:
     done = subprocess.run([*command.split(), *more], capture_output=True, text=True, timeout=timeout)
     if done.returncode:
         raise Failed(f"`{command}` exited with {done.returncode}:\n{done.stdout}{done.stderr}")
     return done.stdout
 
 
-def request(connection, method, path, body=None, accept=(200,)):
+def request(connection: HTTPConnection, method: str, path: str, body: object = None, accept: Sequence[int] = (200,)) -> Any:
     """Keeps the connection open, unless it breaks."""
     try:
         connection.request(method, path, None if body is None else json.dumps(body).encode(), {"content-type": "application/json"})
@@ -33,45 +50,47 @@ def request(connection, method, path, body=None, accept=(200,)):
         connection.close()
         raise
     if response.status not in accept:
-        raise Failed(f"{method} {path}: {response.status} {text}")
+        raise Failed(f"{method} {path}: {response.status} {text!r}")
     return json.loads(text)
 
 
-def find(pattern, text):
+def find(pattern: str, text: str) -> str:
     if match := re.search(pattern, text, re.MULTILINE):
         return match[1]
     raise Failed(f"cannot find {pattern!r} in:\n{text[-3000:]}")
 
 
-def until(what, check, every=0.1):
+def until(what: str, check: Callable[[], T | None], every: float = 0.1) -> T:
     """Polls for up to a minute, and returns the first true result."""
-    deadline, last = time.monotonic() + 60, None
+    deadline = time.monotonic() + 60
+    last: object = None
     while time.monotonic() < deadline:
         try:
-            if last := check():
-                return last
+            last = found = check()
+            if found:
+                return found
         except (Failed, OSError) as error:
             last = error
         time.sleep(every)
     raise Failed(f"timed out waiting for {what}; last result: {last}")
 
 
-def connect(cluster):
+def connect(cluster: Members) -> dict[int, HTTPConnection]:
     return {n: cluster.connect(n) for n in cluster.processes}
 
 
-def leader(cluster, connections):
+def leader(cluster: Members, connections: dict[int, HTTPConnection]) -> tuple[int, HTTPConnection]:
     """Waits until one of these members reports that it leads. Returns its number and its connection."""
     return until("a leader", lambda: next((m for m in connections.items() if cluster.leads(*m)), None), every=0.005)
 
 
-def timed(action, *arguments):
+def timed(action: Callable[..., object], *arguments: object) -> float:
     began = time.perf_counter()
     action(*arguments)
     return time.perf_counter() - began
 
 
-def settle():
+def settle() -> None:
     """Lets start-up work finish, and puts the fault that follows at a random point between two heartbeats."""
     time.sleep(random.uniform(0.5, 1))
 
@@ -79,11 +98,11 @@ def settle():
 class Trial(contextlib.ExitStack):
     """A new working directory, and daemons that are killed when the `with` block ends."""
 
-    def __init__(self, name):
+    def __init__(self, name: str) -> None:
         super().__init__()
         self.enter_context(contextlib.chdir(tempfile.mkdtemp(prefix=f"{name}-", dir=".")))
 
-    def start(self, name, command, *more):
+    def start(self, name: str, command: str, *more: str | Path) -> Process:
         with open(f"{name}.log", "a") as log:
             process = subprocess.Popen([*command.split(), *more], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         self.callback(process.wait)

@@ -1,28 +1,29 @@
 """A hung node: detection and failover, beside Pacemaker. Default is compared with default, and tuned with tuned."""
 
 import pacemaker
-from common import Failed, Trial, find, run, settle, until
+from common import Failed, Rows, Trial, find, run, settle, until
 from ours import HACTL, Cluster
 
 
-def rows(runs):
+def rows(runs: int) -> Rows:
     yield from compare("cautious", [cautious() for _ in range(runs)], "default", pacemaker.DEFAULT)
     yield from compare("quick", quick(runs), "tuned", pacemaker.TUNED)
 
 
-def compare(policy, ours, name, settings):
+def compare(policy: str, ours: list[tuple[float, float]], name: str, settings: pacemaker.Settings) -> Rows:
     theirs = [pacemaker.failover(settings) for _ in ours]
-    for end, our_times, their_times in zip(("failure agreed", "service restarted"), zip(*ours), zip(*theirs)):
+    for column, end in enumerate(("failure agreed", "service restarted")):
+        our_times, their_times = ([times[column] for times in side] for side in (ours, theirs))
         yield f"hang to {end}, `{policy}`", "s", our_times, f"Pacemaker, {name}", their_times
 
 
-def quick(runs):
+def quick(runs: int) -> list[tuple[float, float]]:
     output = run(f"demo --dir failover --bmc ipmi_sim --bench {runs}", timeout=120 * runs)
     table = find(r"RUN +SUSPECTED +VERDICT +PROVEN +BACK.*\n((?:.+\n)+)", output)
     return [(float(cells[2]), float(cells[4])) for cells in map(str.split, table.splitlines())]
 
 
-def cautious():
+def cautious() -> tuple[float, float]:
     """`demo --bench` has no choice of policy, so this reads the same two timestamps for the default one."""
     with Trial("cautious") as trial:
         cluster = Cluster(trial)

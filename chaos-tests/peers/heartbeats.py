@@ -6,7 +6,7 @@ import sys
 import time
 from pathlib import Path
 
-from common import HERE, Failed, Trial, find, run, until
+from common import HERE, Failed, Rows, Trial, find, run, until
 
 # The same traffic as src/demo/crowd.rs sends.
 PERIOD, SLOTS, BEAT_BYTES, SEGMENTS_MAX = 0.25, 250, 64, 64
@@ -14,7 +14,7 @@ PERIODS = 40
 UDP_SEGMENT = 103  # linux/udp.h
 
 
-def rows(nodes):
+def rows(nodes: int) -> Rows:
     output = run(f"demo --dir scale --bench-scale {nodes}", timeout=900)
     for warning in re.findall(r"warning: .*", output):
         print(warning, file=sys.stderr)
@@ -28,7 +28,7 @@ def rows(nodes):
         yield f"{what} per node, {nodes:,} nodes", unit, ours, "bare UDP loop", [theirs / nodes]
 
 
-def bare_loop(senders):
+def bare_loop(senders: int) -> tuple[float, int]:
     """The loop's share of a core, and its peak memory in bytes."""
     beats = [node.to_bytes(4, sys.byteorder).ljust(BEAT_BYTES) for node in range(senders)]
     with Trial("loop") as trial, socket.socket(type=socket.SOCK_DGRAM) as sender:

@@ -4,6 +4,7 @@ import math
 import os
 import sys
 import time
+from collections.abc import Sequence
 from statistics import median
 
 import commit
@@ -15,17 +16,17 @@ from common import find, run
 UNITS = {"s": 1, "ms": 1e3, "µs/s": 1e6, "kB": 1e-3}
 
 
-def number(value):
+def number(value: float) -> str:
     """Three significant digits, without an exponent."""
     return f"{value:.{max(0, 2 - math.floor(math.log10(value or 1)))}f}"
 
 
-def spread(samples, unit):
-    middle, least, most = (number(pick(samples) * UNITS[unit]) for pick in (median, min, max))
+def spread(samples: Sequence[float], unit: str) -> str:
+    middle, least, most = (number(value * UNITS[unit]) for value in (median(samples), min(samples), max(samples)))
     return f"{middle} {unit} " + (f"({least}-{most}, n={len(samples)})" if len(samples) > 1 else "(n=1)")
 
 
-def main(runs, nodes, only):
+def main(runs: int, nodes: int, only: str) -> None:
     began, load = time.monotonic(), os.getloadavg()[0]
     run("ip link set lo up")
     run("mount -t tmpfs tmpfs /run")

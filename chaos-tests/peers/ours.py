@@ -3,10 +3,11 @@
 import json
 import ssl
 import tomllib
-from http.client import HTTPSConnection
+from http.client import HTTPConnection, HTTPSConnection
 from pathlib import Path
+from typing import Any
 
-from common import Failed, connect, leader, request, run, until
+from common import Failed, Process, Trial, connect, leader, request, run, until
 
 MEMBERS = {n: f"127.57.0.{n}" for n in (1, 2, 3)}
 HACTL = "hactl --context m1/hactl.toml"
@@ -15,7 +16,7 @@ HACTL = "hactl --context m1/hactl.toml"
 class Rack:
     """node-1 runs an instance. node-2 is a spare that is off."""
 
-    def __init__(self, trial, address="127.0.0.1"):
+    def __init__(self, trial: Trial, address: str = "127.0.0.1") -> None:
         members = ",".join(f"{host}:7301" for host in MEMBERS.values())
         run(f"rack init --dir rack --machines 2 --spares 1 --bmc ipmi_sim --address {address} --members {members}"
             " --policy cautious --heartbeat 250ms")
@@ -24,29 +25,30 @@ class Rack:
         self.nodes = {node["name"]: node for node in tomllib.loads(Path("rack/rack.toml").read_text())["machine"]}
         until("the rack", lambda: "ready:" in Path("rack.log").read_text())
 
-    def do(self, command):
+    def do(self, command: str) -> Any:
         return json.loads(run(f"rack do --dir rack {command}") or "null")
 
-    def state(self, node):
-        return self.do("status")["machines"][node]["life"]
+    def state(self, node: str) -> str:
+        return str(self.do("status")["machines"][node]["life"])
 
-    def when(self, text):
+    def when(self, text: str) -> float:
         """The Unix time of the first such event."""
         report = self.do("report")
         for event in report["events"]:
             if event["text"] == text:
-                return report["started"] / 1e3 + event["at"] / 1e9
+                return float(report["started"] / 1e3 + event["at"] / 1e9)
         raise Failed(f"the rack did not report {text!r}: {report['events']}")
 
-    def bmc(self, node):
+    def bmc(self, node: str) -> tuple[str, ...]:
         """Host, port, user and password."""
-        node = self.nodes[node]
-        return *node["bmc"].split(":"), node["user"], node["password"]
+        machine = self.nodes[node]
+        return *machine["bmc"].split(":"), machine["user"], machine["password"]
 
 
 class Cluster:
-    def __init__(self, trial):
-        self.trial, self.processes = trial, {}
+    def __init__(self, trial: Trial) -> None:
+        self.trial = trial
+        self.processes: dict[int, Process] = {}
         for n, host in MEMBERS.items():
             addresses = f"--member-addr {host}:7101 --api-addr {host}:7201"
             options = f"--dir m1 --id {n} {addresses} --heartbeat-addr {host}:7301"
@@ -65,18 +67,18 @@ class Cluster:
         run(f"{HACTL} apply -f rack/inventory.toml")
         until("node-1 to be healthy", lambda: self.node("node-1")["verdict"] == "healthy")
 
-    def start(self, n):
+    def start(self, n: int) -> None:
         self.processes[n] = self.trial.start(f"m{n}", f"ha-supervisord run --dir m{n}")
 
-    def connect(self, n):
+    def connect(self, n: int) -> HTTPSConnection:
         return HTTPSConnection(MEMBERS[n], 7201, context=self.tls, timeout=10)
 
-    def leads(self, n, connection):
-        return request(connection, "GET", "/healthz", accept=(200, 503))["leader"] == n
+    def leads(self, n: int, connection: HTTPConnection) -> bool:
+        return bool(request(connection, "GET", "/healthz", accept=(200, 503))["leader"] == n)
 
-    def commit(self, connection, serial):
+    def commit(self, connection: HTTPConnection, serial: int) -> None:
         request(connection, "POST", "/v1/nodes/node-2/cordon?force=true", {"on": serial % 2 == 0})
 
-    def node(self, name):
+    def node(self, name: str) -> Any:
         _, connection = leader(self, connect(self))
         return next(node for node in request(connection, "GET", "/v1/nodes") if node["name"] == name)

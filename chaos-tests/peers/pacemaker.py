@@ -5,14 +5,16 @@ import signal
 import time
 from datetime import datetime
 from pathlib import Path
+from typing import Any
 
 from common import HERE, Failed, Trial, find, run, settle, until
 from ours import Rack
 
 BRIDGE = "192.0.2.254"
 NODES = {f"n{n}": f"192.0.2.{n}" for n in (1, 2, 3)}
-DEFAULT = {"totem": "", "cluster": {}, "agent": {}}
-TUNED = {
+Settings = dict[str, Any]
+DEFAULT: Settings = {"totem": "", "cluster": {}, "agent": {}}
+TUNED: Settings = {
     # Corosync derives the knet timers from the token. With so short a token, the derived ones make links flap.
     "totem": "token: 300\ntoken_coefficient: 0\n"
     "interface {\nlinknumber: 0\nknet_ping_interval: 200\nknet_ping_timeout: 2000\n}",
@@ -21,7 +23,7 @@ TUNED = {
 }
 
 
-def failover(settings):
+def failover(settings: Settings) -> tuple[float, float]:
     """Seconds from a hang until the new membership, and until the service has started on another node."""
     with Trial("pacemaker") as trial:
         create_network(trial)
@@ -53,16 +55,16 @@ def failover(settings):
         return detected - hung, started - hung
 
 
-def log(node):
+def log(node: str) -> str:
     return Path(f"{node}/log/pacemaker/pacemaker.log").read_text()
 
 
-def service(node):
+def service(node: str) -> Path:
     """The file that the Dummy resource creates when it starts."""
     return Path(f"{node}/log/service")
 
 
-def create_network(trial):
+def create_network(trial: Trial) -> None:
     run("ip link add switch up type bridge")
     trial.callback(run, "ip link delete switch")
     run(f"ip address add {BRIDGE}/24 dev switch")
@@ -75,7 +77,7 @@ def create_network(trial):
             run(f"ip -netns {name} {command}")
 
 
-def configure(settings):
+def configure(settings: Settings) -> None:
     nodes = (f"node {{\nname: {name}\nnodeid: {name[1:]}\nring0_addr: {address}\n}}" for name, address in NODES.items())
     sections = {
         "totem": f"version: 2\ncluster_name: bench\ncrypto_cipher: aes256\ncrypto_hash: sha256\n{settings['totem']}",
@@ -95,8 +97,8 @@ def configure(settings):
         </configuration><status/></cib>""")
 
 
-def resources(settings, rack, dc, victim, spare):
-    agent = dict(zip(("ip", "ipport", "username", "password"), rack.bmc("node-1")))
+def resources(settings: Settings, rack: Rack, dc: str, victim: str, spare: str) -> str:
+    agent: dict[str, object] = dict(zip(("ip", "ipport", "username", "password"), rack.bmc("node-1"), strict=True))
     agent |= {"lanplus": 1, "cipher": 3, "pcmk_host_list": victim} | settings["agent"]
     return f"""<configuration>
         <resources>
@@ -114,5 +116,5 @@ def resources(settings, rack, dc, victim, spare):
         </constraints></configuration>"""
 
 
-def pairs(options):
+def pairs(options: dict[str, object]) -> str:
     return "".join(f'<nvpair id="option-{name}" name="{name}" value="{value}"/>' for name, value in options.items())

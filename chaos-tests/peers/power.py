@@ -1,10 +1,10 @@
 """A confirmed power-off, from the start of a command to its exit. All commands take turns on one ipmi_sim."""
 
-from common import Failed, Trial, run, settle, timed
+from common import Failed, Rows, Trial, run, settle, timed
 from ours import HACTL, Cluster
 
 
-def rows(runs):
+def rows(runs: int) -> Rows:
     with Trial("power") as trial:
         rack = Cluster(trial).rack
         host, port, user, password = rack.bmc("node-2")
@@ -17,7 +17,7 @@ def rows(runs):
             "`ipmipower --wait-until-off`": f"ipmipower -h {host}:{port} -u {user} -p {password} -D LAN_2_0 -I 3"
             " -l ADMIN -W opensesspriv --off --wait-until-off",
         }
-        times = {name: [] for name in commands}
+        times: dict[str, list[float]] = {name: [] for name in commands}
         for _ in range(runs):
             for name, command in commands.items():
                 rack.do("power-on node-2")
