@@ -1,5 +1,6 @@
 # Sourced by the other scripts: where things are, which ports, how processes are started, found and ended.
 # Why it exists: each process is known by its id and its start time, so none is taken for another that has got its id.
+# shellcheck shell=bash disable=SC2034 # the scripts that source this use its variables
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 WORK=${OPENSTACK_WORK:-$HERE/../../target/openstack}
 WORK=$(mkdir -p "$WORK" && cd "$WORK" && pwd)
@@ -50,6 +51,7 @@ start() { # NAME COMMAND...
 
 children_of() {
     local child
+    # shellcheck disable=SC2013 # the ids are on one line
     for child in $(cat /proc/"$1"/task/*/children 2> /dev/null); do echo "$child"; children_of "$child"; done
 }
 
@@ -58,17 +60,18 @@ signal() { # NAME SIGNAL
     local pid
     alive "$1" || { echo "$1 does not run" >&2; return 1; }
     pid=$(pid_of "$1")
+    # shellcheck disable=SC2046 # a list of ids
     kill -"$2" "$pid" $(children_of "$pid")
 }
 
 end() { # NAME
-    local name=$1 pid children try
+    local name=$1 pid children
     if alive "$name"; then
         pid=$(pid_of "$name")
         children=$(children_of "$pid")
         kill -CONT "$pid" 2> /dev/null # a BMC may have been frozen
         case $name in tgtd*) kill -9 "$pid" ;; *) kill "$pid" ;; esac 2> /dev/null # tgtd ignores SIGTERM
-        for try in $(seq 150); do running "$pid" || break; sleep .1; done
+        for _ in $(seq 150); do running "$pid" || break; sleep .1; done
         # The children were read a moment ago, before their parent ended.
         for pid in $pid $children; do running "$pid" && kill -9 "$pid" 2> /dev/null; done
     fi
@@ -115,7 +118,7 @@ ready() { # SERVICE
 # The program of a service, unless it runs.
 launch() { # SERVICE
     local node
-    cd "$WORK"
+    cd "$WORK" || return
     case $1 in
         mariadb) start mariadb /usr/sbin/mariadbd --defaults-file="$ETC/my.cnf" ;;
         rabbit) (rabbit_env; start rabbit /usr/lib/rabbitmq/lib/rabbitmq_server-*/sbin/rabbitmq-server) ;;
@@ -127,7 +130,7 @@ launch() { # SERVICE
             --config-file "$ETC/cinder/cinder.conf" --log-file "$LOG/$1.log" ;;
         httpd) start httpd "$VENV/bin/python" -m http.server --bind 127.0.0.1 --directory "$WORK/http" $P_HTTP ;;
         sushy) start sushy "$VENV/bin/sushy-emulator" --config "$ETC/sushy.conf" ;;
-        bmcproxy) start bmcproxy "$VENV/bin/python" "$HERE/lib/bmcproxy.py" "$REDFISH_NODES" $BASE $P_SUSHY "$DATA/bmc" ;;
+        bmcproxy) start bmcproxy "$VENV/bin/python" "$HERE/lib/bmcproxy.py" "$REDFISH_NODES" "$BASE" $P_SUSHY "$DATA/bmc" ;;
         ipmi) for node in $(seq "$IPMI_BMCS"); do
             mkdir -p "$DATA/ipmi/$node"
             start "ipmi$node" ipmi_sim -n -c "$ETC/ipmi/lan$node.conf" -f "$ETC/ipmi/bmc.emu" -s "$DATA/ipmi/$node"

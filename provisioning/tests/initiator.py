@@ -6,11 +6,17 @@ half-open: begins a login, says `begun`, ends it when a line comes on standard i
 
 initiator.py keep-writing iscsi://USER%SECRET@HOST:PORT/TARGET/LUN INITIATOR: writes ten times a second for as long as the session
 lasts. Answers each line on standard input with `true` or `false`: whether the next write succeeded."""
-import ctypes as C, re, select, socket, struct, sys
+import ctypes as C
+import re
+import select
+import socket
+import struct
+import sys
+from collections.abc import Callable, Iterator
 
 CHECK_CONDITION = 2
 
-def writes(portal, target, initiator, user=None, secret=None, lun=1, insist=False):
+def writes(portal: str, target: str, initiator: str, user: str, secret: str, lun: int = 1, insist: bool = False) -> Iterator[int | None]:
     lib = C.CDLL("libiscsi.so.7")
     for name in ("iscsi_create_context", "iscsi_write10_sync"):
         getattr(lib, name).restype = C.c_void_p
@@ -34,12 +40,12 @@ def writes(portal, target, initiator, user=None, secret=None, lun=1, insist=Fals
             sys.exit("write: " + lib.iscsi_get_error(context).decode())
         yield None if status else number
 
-def write(*where):
-    for number in writes(*where):
+def write(portal: str, target: str, initiator: str, user: str = "", secret: str = "") -> None:
+    for number in writes(portal, target, initiator, user, secret):
         print(number, flush=True)
 
-def keep_writing(url, initiator):
-    user, secret, portal, target, lun = re.fullmatch("iscsi://(.*)%(.*)@(.*)/(.*)/(.*)", url).groups()
+def keep_writing(url: str, initiator: str) -> None:
+    user, secret, portal, target, lun = re.findall("^iscsi://(.*)%(.*)@(.*)/(.*)/(.*)$", url)[0]
     session = writes(portal, target, initiator, user, secret, int(lun), insist=True)
     while True:
         asked = select.select([sys.stdin], [], [], 0.1)[0]
@@ -53,11 +59,11 @@ def keep_writing(url, initiator):
         if asked:
             print("true" if written else "false", flush=True)
 
-def half_open(portal, target, initiator):
+def half_open(portal: str, target: str, initiator: str) -> None:
     host, port = portal.split(":")
     wire = socket.create_connection((host, int(port)))
     wire.settimeout(60)
-    def take(length):
+    def take(length: int) -> bytes | None:
         taken = b""
         while len(taken) < length:
             more = wire.recv(length - len(taken))
@@ -65,7 +71,7 @@ def half_open(portal, target, initiator):
                 return None
             taken += more
         return taken
-    def login(stage, following, keys):  # RFC 7143, 11.12: a request that asks for the next stage
+    def login(stage: int, following: int, keys: list[str]) -> int | None:  # RFC 7143, 11.12: a request that asks for the next stage
         data = b"".join(key.encode() + b"\0" for key in keys)
         head = struct.pack(">BBHI", 0x43, 0x80 | stage << 2 | following, 0, len(data))
         head += bytes([0x40, 0, 0, 1, 0, 0, 0, 0]) + struct.pack(">IIII", 1, 0, 1, 0) + bytes(16)
@@ -88,4 +94,5 @@ def half_open(portal, target, initiator):
     print("in" if status == 0 else "refused", flush=True)
     sys.stdin.readline()
 
-{"write": write, "keep-writing": keep_writing, "half-open": half_open}[sys.argv[1]](*sys.argv[2:])
+actions: dict[str, Callable[..., None]] = {"write": write, "keep-writing": keep_writing, "half-open": half_open}
+actions[sys.argv[1]](*sys.argv[2:])

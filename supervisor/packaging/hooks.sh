@@ -1,4 +1,5 @@
 # What dpkg and rpm run for $package and its $unit. No hook deletes data, keys or users.
+# shellcheck shell=sh disable=SC2154 # `build` puts these variables in front
 
 has_systemd() { [ -d /run/systemd/system ]; }
 

@@ -3,6 +3,7 @@
 Exports and connections are handled by Cinder's own code, against a tgtd of their own.
 """
 import os
+from typing import Any
 
 import cinder.privsep
 from cinder.volume.drivers.lvm import LVMVolumeDriver
@@ -16,7 +17,7 @@ class TgtAdmDriver(FileTgtDriver):
     terminate_connection = LVMVolumeDriver.terminate_connection
     remove_export = LVMVolumeDriver.remove_export
 
-    def do_setup(self, context):
+    def do_setup(self, context: Any) -> None:
         super().do_setup(context)
         # The testbed runs as root and needs no privsep daemon. `setup` puts a tgt-admin with our configuration beside this file.
         cinder.privsep.sys_admin_pctxt.set_client_mode(False)
@@ -24,9 +25,9 @@ class TgtAdmDriver(FileTgtDriver):
         os.environ['PATH'] = os.path.dirname(__file__) + os.pathsep + os.environ['PATH']
         self.target_driver = TgtAdm(configuration=self.configuration)
 
-    def create_export(self, context, volume, connector):
+    def create_export(self, context: Any, volume: Any, connector: Any) -> dict[str, str]:
         export = self.target_driver.create_export(context, volume, self._path(volume['name']))
         return {'provider_location': export['location'], 'provider_auth': export['auth']}
 
-    def ensure_export(self, context, volume):
+    def ensure_export(self, context: Any, volume: Any) -> None:
         self.target_driver.ensure_export(context, volume, self._path(volume['name']))

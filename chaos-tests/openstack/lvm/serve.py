@@ -7,11 +7,12 @@ import subprocess
 import sys
 import traceback
 import xmlrpc.server
+from typing import Any
 
 import rtstool
 
 
-def execute(command, targets):
+def execute(command: Any, targets: Any) -> tuple[int, str, str]:
     """Returns exit code, output and errors. `targets` are the files that Cinder has written for tgt-admin."""
     if command[0] == 'cinder-rtstool':
         return run_rtstool(command)
@@ -21,7 +22,7 @@ def execute(command, targets):
     return done.returncode, done.stdout, done.stderr
 
 
-def run_rtstool(command):
+def run_rtstool(command: list[str]) -> tuple[int, str, str]:
     """Runs it in this fork, because an emulated CPU takes seconds to start Python."""
     with contextlib.redirect_stdout(io.StringIO()) as output:
         try:
