@@ -1,35 +1,47 @@
-# What dpkg and rpm run for $package and its $unit. No hook deletes data, keys or users.
+# What dpkg and rpm run for $package and its $units. No hook deletes data, keys or users.
 # shellcheck shell=sh disable=SC2154 # `build` puts these variables in front
 
 has_systemd() { [ -d /run/systemd/system ]; }
 
 # A new installation starts nothing, as it has no configuration yet. An upgrade restarts what was running.
+# A restart of ha-agent-hold leaves the instance's addresses, mounts and units as they are.
 after_install() {
     if [ -e "/usr/lib/sysusers.d/$package.conf" ]; then systemd-sysusers "$package.conf"; fi
     systemd-tmpfiles --create "$package.conf"
-    if [ -f "/etc/systemd/system/$unit" ]; then
-        echo "warning: /etc/systemd/system/$unit hides the packaged unit; delete it and run 'systemctl reenable $unit'" >&2
-    fi
-    if has_systemd; then
-        systemctl daemon-reload
-        if [ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d "$unit" restart || [ $? != 101 ]; then
-            systemctl try-restart "$unit"
+    if has_systemd; then systemctl daemon-reload; fi
+    for unit in $units; do
+        case $unit in ha-backup.*) continue ;; esac # a backup under way may finish
+        if [ -f "/etc/systemd/system/$unit" ]; then
+            echo "warning: /etc/systemd/system/$unit hides the packaged unit; delete it and run 'systemctl reenable $unit'" >&2
         fi
-    fi
+        if has_systemd && may_restart "$unit"; then systemctl try-restart "$unit"; fi
+    done
 }
 
+may_restart() { [ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d "$1" restart || [ $? != 101 ]; }
+
 before_removal() {
-    if has_systemd && systemctl is-active --quiet "$unit" && [ "$package" = ha-agent ]; then
+    if [ "$package" = ha-agent ] && has_systemd && systemctl is-active --quiet ha-agent.service; then
         echo "ha-agent is running. Without its heartbeats the cluster would power this server off." >&2
         echo "First run 'hactl node maintenance on NODE --reason ...', then 'systemctl stop ha-agent' here." >&2
         exit 1
     fi
-    if has_systemd; then systemctl stop "$unit"; fi
-    systemctl disable "$unit"
-    if [ "$package" = ha-supervisor ]; then
-        if has_systemd; then systemctl stop ha-backup.timer; fi
-        systemctl disable ha-backup.timer
-    fi
+    for unit in $units; do
+        if has_systemd; then systemctl stop "$unit"; fi
+        systemctl disable "$unit"
+    done
+    if [ "$package" = ha-agent ]; then remove_drop_ins; fi
+}
+
+# They let a unit start only while the holder has mounted its volumes. Without the holder it could never start again.
+remove_drop_ins() {
+    for file in /etc/systemd/system/*.d/ha-agent-hold.conf; do
+        [ -e "$file" ] || continue
+        rm "$file"
+        folder=$(dirname "$file")
+        rmdir --ignore-fail-on-non-empty "$folder"
+        echo "warning: $(basename "$folder" .d) can now be started without its volumes; mask it if its instance runs on another server" >&2
+    done
 }
 
 after_removal() {
