@@ -40,12 +40,12 @@ fn run(command: &mut Command) -> io::Result<String> {
 }
 
 /// A short file, as sysfs has them.
-fn text(file: impl AsRef<Path>) -> io::Result<String> {
+pub(crate) fn text(file: impl AsRef<Path>) -> io::Result<String> {
     let file = file.as_ref();
     Ok(fs::read_to_string(file).map_err(failed(format!("read {}", file.display())))?.trim().to_owned())
 }
 
-fn number(file: impl AsRef<Path>) -> io::Result<u64> {
+pub(crate) fn number(file: impl AsRef<Path>) -> io::Result<u64> {
     text(file)?.parse().map_err(io::Error::other)
 }
 
@@ -57,7 +57,7 @@ fn put(file: impl AsRef<Path>, content: impl AsRef<[u8]>) -> io::Result<()> {
 }
 
 /// The entries of a directory by name; none if it is not there.
-fn entries(directory: impl AsRef<Path>) -> Vec<std::path::PathBuf> {
+pub(crate) fn entries(directory: impl AsRef<Path>) -> Vec<std::path::PathBuf> {
     let mut all = Vec::from_iter(fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path()));
     all.sort();
     all

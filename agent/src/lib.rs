@@ -18,6 +18,7 @@ pub mod beacon;
 pub mod config;
 pub mod disk;
 pub mod hardware;
+pub mod hold;
 pub mod inventory;
 pub mod join;
 pub mod kept;

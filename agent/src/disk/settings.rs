@@ -23,7 +23,7 @@ impl std::fmt::Debug for DiskConfig {
 }
 
 /// These become lines of open-iscsi's configuration.
-pub(super) fn is_word(text: &str) -> bool {
+pub(crate) fn is_word(text: &str) -> bool {
     (1..=223).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic())
 }
 

@@ -1,0 +1,152 @@
+//! Tells the neighbours where the addresses are now, and keeps telling them.
+//!
+//! A switch port may forward only seconds after the link is up, and a router that misses the announcement keeps the old MAC
+//! address for hours.
+
+use super::{Placed, frames};
+use nix::libc::{IFF_RUNNING, RTM_NEWLINK, RTMGRP_LINK};
+use nix::sys::socket::{self, AddressFamily, NetlinkAddr, SockFlag, SockProtocol, SockType};
+use socket2::Socket;
+use std::io::{self, ErrorKind, Read};
+use std::os::fd::AsRawFd;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Announcements a second apart. Classic spanning tree blocks a port for up to 50 s.
+const BURST: u32 = 60;
+const IN_BURST: Duration = Duration::from_secs(1);
+const AFTER_BURST: Duration = Duration::from_secs(60);
+/// How late a repetition may be.
+const TICK: Duration = Duration::from_millis(200);
+
+/// Announces until it is dropped.
+pub struct Announcer(Arc<Mutex<State>>);
+
+/// Frames are sent only under the lock, so an address that has left `entries` is announced no more.
+struct State {
+    socket: Socket,
+    entries: Vec<Entry>,
+}
+
+struct Entry {
+    placed: Placed,
+    /// Since the burst began.
+    sent: u32,
+    due: Instant,
+    failure: Option<String>,
+}
+
+impl Announcer {
+    pub fn start() -> io::Result<Announcer> {
+        let (flags, protocol) = (SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkRoute);
+        let events = Socket::from(socket::socket(AddressFamily::Netlink, SockType::Raw, flags, protocol)?);
+        socket::bind(events.as_raw_fd(), &NetlinkAddr::new(0, RTMGRP_LINK.cast_unsigned()))?;
+        events.set_read_timeout(Some(TICK))?;
+        let state = Arc::new(Mutex::new(State { socket: frames::socket(0)?, entries: Vec::new() }));
+        let shared = Arc::downgrade(&state);
+        thread::Builder::new().name("announcer".to_owned()).spawn(move || repeat(&shared, &events))?;
+        Ok(Announcer(state))
+    }
+
+    /// From now on, announces these and no others. New ones have been announced once when it returns.
+    pub fn set(&self, all: Vec<Placed>) {
+        let mut state = lock(&self.0);
+        state.entries.retain(|it| all.contains(&it.placed));
+        for placed in all {
+            if state.entries.iter().all(|it| it.placed != placed) {
+                state.entries.push(Entry { placed, sent: 0, due: Instant::now(), failure: None });
+            }
+        }
+        state.send_due();
+    }
+
+    /// Announces all as if they were new.
+    pub fn again(&self) {
+        let mut state = lock(&self.0);
+        state.restart(|_| true);
+        state.send_due();
+    }
+
+    /// A sentence for each address whose last announcement could not be sent.
+    pub fn failures(&self) -> Vec<String> {
+        lock(&self.0).entries.iter().filter_map(|it| it.failure.clone()).collect()
+    }
+}
+
+impl Drop for Announcer {
+    fn drop(&mut self) {
+        self.set(Vec::new());
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn repeat(shared: &Weak<Mutex<State>>, mut events: &Socket) {
+    loop {
+        let mut message = [0; 32];
+        let event = events.read(&mut message).map_err(|error| error.kind());
+        let Some(state) = shared.upgrade() else { return };
+        let mut state = lock(&state);
+        match event {
+            Ok(_) => {
+                if let Some(index) = running_link(&message) {
+                    state.restart(|it| nix::net::if_::if_nametoindex(it.interface.as_str()) == Ok(index));
+                }
+            }
+            Err(ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+            // Events were lost (netlink(7), ENOBUFS).
+            Err(_) => state.restart(|_| true),
+        }
+        state.send_due();
+    }
+}
+
+/// The interface that has changed and has a carrier: `nlmsghdr` and `ifinfomsg` of rtnetlink(7). A bond's failover counts.
+fn running_link(message: &[u8; 32]) -> Option<u32> {
+    let word = |at: usize| message.get(at..)?.first_chunk().copied().map(u32::from_ne_bytes);
+    let is_link = u16::from_ne_bytes([message[4], message[5]]) == RTM_NEWLINK;
+    (is_link && word(24)? & IFF_RUNNING.cast_unsigned() != 0).then_some(word(20)?)
+}
+
+fn pause_after(sent: u32) -> Duration {
+    if sent <= BURST { IN_BURST } else { AFTER_BURST }
+}
+
+impl State {
+    fn restart(&mut self, is_affected: impl Fn(&Placed) -> bool) {
+        for entry in self.entries.iter_mut().filter(|it| is_affected(&it.placed)) {
+            (entry.sent, entry.due) = (0, Instant::now());
+        }
+    }
+
+    fn send_due(&mut self) {
+        let now = Instant::now();
+        let mut links = None;
+        for entry in self.entries.iter_mut().filter(|it| it.due <= now) {
+            let (ip, name) = (entry.placed.address.address.ip, &entry.placed.interface);
+            let sent = match links.get_or_insert_with(frames::links).as_ref().map(|it| it.get(name)) {
+                Ok(Some(Some(link))) => frames::send(&self.socket, link, |mac| frames::announcement(mac, ip)),
+                Ok(Some(None)) => Ok(()),
+                Ok(None) => Err(io::Error::other("no such interface")),
+                Err(error) => Err(io::Error::other(error.to_string())),
+            };
+            entry.sent = if sent.is_ok() { entry.sent.saturating_add(1) } else { 0 };
+            entry.due = now + pause_after(entry.sent);
+            entry.failure = sent.err().map(|why| format!("cannot announce {ip}: {why}; check {name}"));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn announcements_come_each_second_for_a_minute_and_then_each_minute() {
+        let time_of = |count| (1..count).map(pause_after).sum::<Duration>().as_secs();
+        assert_eq!([1, 2, 61, 62, 63].map(time_of), [0, 1, 60, 120, 180]);
+    }
+}

@@ -1,0 +1,122 @@
+//! The Ethernet frames that probe for an address and announce it: ARP (RFC 5227) and neighbour discovery (RFC 4861).
+
+use nix::libc::ARPHRD_ETHER;
+use nix::sys::socket::{LinkAddr, MsgFlags, sendto};
+use socket2::{Domain, Socket, Type};
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::os::fd::AsRawFd;
+
+pub(super) type Mac = [u8; 6];
+
+pub(super) const ARP: u16 = 0x0806;
+pub(super) const IPV6: u16 = 0x86dd;
+pub(super) const ICMPV6: u8 = 58;
+const SOLICITATION: u8 = 135;
+pub(super) const ADVERTISEMENT: u8 = 136;
+/// Receivers drop neighbour discovery with any other hop limit (RFC 4861, 7.1).
+const HOP_LIMIT: u8 = 255;
+/// Without this flag a neighbour keeps the MAC address that it has (RFC 4861, 7.2.5).
+const OVERRIDE: u8 = 0x20;
+/// Ethernet, IPv4, and the lengths of their addresses.
+const ARP_HEADER: [u8; 6] = [0, 1, 8, 0, 6, 4];
+
+/// The node's interfaces by name. `None`: not Ethernet, so it has no neighbours to ask or tell.
+pub(super) fn links() -> io::Result<BTreeMap<String, Option<LinkAddr>>> {
+    let mut links = BTreeMap::new();
+    for entry in nix::ifaddrs::getifaddrs()? {
+        let link = entry.address.and_then(|it| it.as_link_addr().copied());
+        let known: &mut Option<LinkAddr> = links.entry(entry.interface_name).or_default();
+        *known = known.or(link.filter(|it| it.hatype() == ARPHRD_ETHER));
+    }
+    Ok(links)
+}
+
+/// A packet socket that never blocks. It receives frames of `ether_type`; with 0, none.
+pub(super) fn socket(ether_type: u16) -> io::Result<Socket> {
+    Socket::new(Domain::PACKET, Type::RAW.nonblocking(), Some(i32::from(ether_type.to_be()).into()))
+}
+
+pub(super) fn send(socket: &Socket, link: &LinkAddr, frame: impl FnOnce(Mac) -> Vec<u8>) -> io::Result<()> {
+    sendto(socket.as_raw_fd(), &frame(link.addr().unwrap_or_default()), link, MsgFlags::empty())?;
+    Ok(())
+}
+
+/// Asks who has `ip`, without changing any neighbour's cache.
+pub(super) fn probe(mac: Mac, ip: IpAddr) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => arp_request(mac, Ipv4Addr::UNSPECIFIED, ip),
+        IpAddr::V6(ip) => {
+            let solicited_node = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00, 0).to_bits();
+            let group = Ipv6Addr::from(solicited_node | ip.to_bits() & 0xff_ffff);
+            icmpv6(mac, Ipv6Addr::UNSPECIFIED, group, SOLICITATION, &[&[0; 4][..], &ip.octets()].concat())
+        }
+    }
+}
+
+/// Tells all neighbours that `ip` is at `mac`.
+pub(super) fn announcement(mac: Mac, ip: IpAddr) -> Vec<u8> {
+    match ip {
+        IpAddr::V4(ip) => arp_request(mac, ip, ip),
+        IpAddr::V6(ip) => {
+            // Option 2, of 8 bytes, is the target's link-layer address.
+            let body = [&[OVERRIDE, 0, 0, 0][..], &ip.octets(), &[2, 1], &mac].concat();
+            icmpv6(mac, ip, Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1), ADVERTISEMENT, &body)
+        }
+    }
+}
+
+fn arp_request(mac: Mac, sender: Ipv4Addr, target: Ipv4Addr) -> Vec<u8> {
+    let ethernet = [&[0xff; 6][..], &mac, &ARP.to_be_bytes()].concat();
+    [&ethernet[..], &ARP_HEADER, &[0, 1], &mac, &sender.octets(), &[0; 6], &target.octets()].concat()
+}
+
+fn icmpv6(mac: Mac, source: Ipv6Addr, group: Ipv6Addr, kind: u8, body: &[u8]) -> Vec<u8> {
+    let [.., high, low] = (body.len() + 4).to_be_bytes();
+    let addresses = [source.octets(), group.octets()].concat();
+    // RFC 8200, 8.1 has the pseudo-header, and RFC 2464, 7 the group's MAC address.
+    let sum = checksum(&[&addresses[..], &[high, low, 0, ICMPV6, kind, 0], body].concat());
+    let [.., a, b, c, d] = group.octets();
+    let ethernet = [&[0x33, 0x33, a, b, c, d][..], &mac, &IPV6.to_be_bytes()].concat();
+    let header = [0x60, 0, 0, 0, high, low, ICMPV6, HOP_LIMIT];
+    [&ethernet[..], &header, &addresses, &[kind, 0], &sum.to_be_bytes(), body].concat()
+}
+
+/// RFC 1071, for an even number of bytes.
+fn checksum(bytes: &[u8]) -> u16 {
+    !bytes.as_chunks().0.iter().fold(0, |sum: u16, word| {
+        let (sum, carry) = sum.overflowing_add(u16::from_be_bytes(*word));
+        sum + u16::from(carry)
+    })
+}
+
+/// The address that a frame's sender says it has, and the sender.
+pub(super) fn claim(frame: &[u8]) -> Option<(IpAddr, Mac)> {
+    fn at<const N: usize>(frame: &[u8], offset: usize) -> Option<[u8; N]> {
+        frame.get(offset..)?.first_chunk().copied()
+    }
+    match u16::from_be_bytes(at(frame, 12)?) {
+        ARP if at(frame, 14)? == ARP_HEADER => Some((at::<4>(frame, 28)?.into(), at(frame, 22)?)),
+        IPV6 if at(frame, 20)? == [ICMPV6, HOP_LIMIT] && at(frame, 54)? == [ADVERTISEMENT, 0] => {
+            Some((at::<16>(frame, 62)?.into(), at(frame, 6)?))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_announcement_claims_its_address_and_a_probe_or_a_fragment_does_not() {
+        let mac = [2, 0, 0, 0, 0, 1];
+        for ip in ["192.0.2.50", "2001:db8::50"].map(|it| it.parse().unwrap()) {
+            let frame = announcement(mac, ip);
+            assert_eq!(claim(&frame), Some((ip, mac)));
+            assert_ne!(claim(&probe(mac, ip)), Some((ip, mac)));
+            assert!((0..32).all(|length| claim(&frame[..length]).is_none()));
+        }
+    }
+}

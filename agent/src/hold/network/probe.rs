@@ -1,0 +1,100 @@
+//! Asks whether another machine has an address. An answer is a veto; silence proves nothing.
+
+use super::frames::{self, ADVERTISEMENT, ARP, ICMPV6, IPV6, Mac};
+use super::{Placed, vlan};
+use nix::errno::Errno;
+use nix::libc::PACKET_OTHERHOST;
+use nix::sys::socket::{LinkAddr, recvfrom};
+use socket2::{SockFilter, Socket};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::thread;
+use std::time::Duration;
+
+/// A kernel answers within a millisecond on a LAN. More rounds tolerate more loss, and delay each take-over.
+const ROUNDS: u32 = 3;
+const ROUND: Duration = Duration::from_millis(20);
+/// Frames read from one socket in a round, so that a flood cannot hold up a take-over.
+const FRAMES_MAX: usize = 4096;
+
+/// `Err` if another machine answers for one of the addresses. Leaves the node as it was.
+pub fn probe(all: &[Placed]) -> Result<(), String> {
+    // Network cards drop the frames of a VLAN that has no interface, so tagging the probe would not do.
+    let mut made = Vec::new();
+    let prepared = all.iter().try_for_each(|placed| {
+        let (_, is_new) = vlan::ensure(placed)?;
+        made.extend(is_new.then_some(placed));
+        Ok(())
+    });
+    let verdict = prepared.and_then(|()| match find_duplicate(all) {
+        Ok(None) => Ok(()),
+        Ok(Some((Placed { address, interface }, mac))) => {
+            let (ip, mac) = (address.address.ip, mac.map(|byte| format!("{byte:02x}")).join(":"));
+            Err(format!("{ip} is in use by {mac} on {interface}; remove it from that machine"))
+        }
+        Err(error) => Err(format!("cannot probe for duplicate addresses: {error}; check the interfaces")),
+    });
+    verdict.and(made.into_iter().try_for_each(vlan::remove_if_unused))
+}
+
+fn find_duplicate(all: &[Placed]) -> io::Result<Option<(&Placed, Mac)>> {
+    let links = frames::links()?;
+    let asked = Vec::from_iter(all.iter().filter_map(|it| Some((it, (*links.get(&it.interface)?)?))));
+    if asked.is_empty() {
+        return Ok(None);
+    }
+    // Linux answers ARP for an address on each of its interfaces.
+    let own = Vec::from_iter(links.values().flatten().filter_map(LinkAddr::addr));
+    let sockets = [frames::socket(ARP)?, advertisements()?];
+    let found = ask(&sockets, &asked, &own);
+    // Closing a packet socket waits for the kernel, up to 30 ms.
+    thread::Builder::new().spawn(move || drop(sockets))?;
+    found
+}
+
+/// Without the filter, the node's other IPv6 traffic would fill the socket's buffer.
+fn advertisements() -> io::Result<Socket> {
+    // Classic BPF (the kernel's `networking/filter.rst`).
+    let load_byte = |offset| SockFilter::new(0x30, 0, 0, offset);
+    let unless = |value: u8, skip| SockFilter::new(0x15, 0, skip, value.into());
+    let keep = |bytes| SockFilter::new(0x06, 0, 0, bytes);
+    let socket = frames::socket(IPV6)?;
+    let filter =
+        [load_byte(20), unless(ICMPV6, 3), load_byte(54), unless(ADVERTISEMENT, 1), keep(128), keep(0)];
+    socket.attach_filter(&filter)?;
+    Ok(socket)
+}
+
+fn ask<'a>(
+    sockets: &[Socket; 2],
+    asked: &[(&'a Placed, LinkAddr)],
+    own: &[Mac],
+) -> io::Result<Option<(&'a Placed, Mac)>> {
+    for _ in 0..ROUNDS {
+        for (placed, link) in asked {
+            let ip = placed.address.address.ip;
+            frames::send(&sockets[0], link, |mac| frames::probe(mac, ip))?;
+        }
+        thread::sleep(ROUND);
+        for socket in sockets {
+            for _ in 0..FRAMES_MAX {
+                let mut frame = [0; 128];
+                let from = match recvfrom::<LinkAddr>(socket.as_raw_fd(), &mut frame) {
+                    Ok((_, from)) => from,
+                    Err(Errno::EAGAIN) => break,
+                    Err(error) => return Err(error.into()),
+                };
+                // Frames of a VLAN that has no interface here arrive as if for another host.
+                let index = from.filter(|it| it.pkttype() != PACKET_OTHERHOST).map(|it| it.ifindex());
+                let Some((ip, mac)) = frames::claim(&frame).filter(|(_, mac)| !own.contains(mac)) else {
+                    continue;
+                };
+                let mut on_link = asked.iter().filter(|(_, link)| Some(link.ifindex()) == index);
+                if let Some((placed, _)) = on_link.find(|(it, _)| it.address.address.ip == ip) {
+                    return Ok(Some((placed, mac)));
+                }
+            }
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,175 @@
+//! iSCSI sessions, by `iscsiadm` and the system's `iscsid`.
+//!
+//! A node record that discovery made is the administrator's, and keeps its settings. A static one is the holder's: it is made from
+//! `iscsid.conf` for each login, and deleted after the logout. Neither logs in at boot.
+
+use super::block::{Disk, file_name};
+use super::session::{LOGIN_MAX, Remote, Session};
+use crate::disk::settings::is_word;
+use crate::disk::{entries, text};
+use crate::hold::program::{self, Output};
+use std::fs;
+use std::path::{Path, PathBuf};
+use vocabulary::Chap;
+
+// Exit statuses of iscsiadm(8).
+const SESSION_EXISTS: i32 = 15;
+const NOT_FOUND: i32 = 21;
+const NOT_AUTHORIZED: i32 = 24;
+
+/// Where distributions keep the node records.
+const RECORDS: [&str; 2] = ["/etc/iscsi/nodes", "/var/lib/iscsi/nodes"];
+/// Stands for the CHAP secret on the command line, which every user can read.
+const PLACEHOLDER: &str = "ha-agent-placeholder";
+
+pub(super) fn session(remote: &Remote) -> Result<Option<Session>, String> {
+    for sysfs in entries("/sys/class/iscsi_session") {
+        let connection = format!("/sys/class/iscsi_connection/connection{}:0", id(&sysfs));
+        // Unlike `address`, these do not change when the target redirects the login.
+        let portal = |part| text(format!("{connection}/persistent_{part}")).unwrap_or_default();
+        if text(sysfs.join("targetname")).is_ok_and(|it| it == remote.name)
+            && remote.portal.is(&portal("address"), &portal("port"))?
+        {
+            let is_up = text(sysfs.join("state")).is_ok_and(|it| it == "LOGGED_IN");
+            let targets = entries(sysfs.join("device")).into_iter();
+            let units = targets.filter(|it| file_name(it).starts_with("target")).flat_map(entries);
+            let disk = |unit: PathBuf| {
+                let lun = file_name(&unit).rsplit_once(':')?.1.parse().ok()?;
+                Some((lun, Disk::named(file_name(&entries(unit.join("block")).pop()?))))
+            };
+            return Ok(Some(Session { is_up, disks: units.filter_map(disk).collect(), sysfs }));
+        }
+    }
+    Ok(None)
+}
+
+fn id(session: &Path) -> &str {
+    file_name(session).trim_start_matches("session")
+}
+
+fn node(remote: &Remote, more: &[&str]) -> Result<Output, String> {
+    let record = ["--mode", "node", "--targetname", remote.name, "--portal", &remote.portal.to_string()];
+    program::output("iscsiadm", record.iter().chain(more), LOGIN_MAX)
+}
+
+#[derive(PartialEq)]
+enum Record {
+    Absent,
+    Static,
+    Discovered,
+}
+
+fn record(remote: &Remote) -> Result<Record, String> {
+    let output = node(remote, &[])?;
+    if output.code() == Some(NOT_FOUND) {
+        return Ok(Record::Absent);
+    }
+    let is_discovered =
+        |line: &str| line.strip_prefix("node.discovery_type = ").is_some_and(|it| it != "static");
+    Ok(if output.success()?.lines().any(is_discovered) { Record::Discovered } else { Record::Static })
+}
+
+pub(super) fn delete_record(remote: &Remote) -> Result<(), String> {
+    if program::missing("iscsiadm").is_none() && record(remote)? == Record::Static {
+        node(remote, &["--op", "delete"])?.success()?;
+    }
+    Ok(())
+}
+
+fn write_record(remote: &Remote, chap: Option<&Chap>) -> Result<(), String> {
+    let mut settings = vec![("node.startup", "manual"), ("node.conn[0].startup", "manual")];
+    let record = record(remote)?;
+    if record == Record::Static {
+        node(remote, &["--op", "delete"])?.success()?;
+    }
+    if record != Record::Discovered {
+        node(remote, &["--op", "new"])?.success()?;
+    }
+    // The holder tries again itself; iscsid would go on for two minutes after we have given up.
+    settings.push(("node.session.initial_login_retry_max", "1"));
+    if let Some(Chap { user, secret }) = chap {
+        if !is_word(user) || !is_word(secret) {
+            return Err("the CHAP name or secret has spaces or control characters; change it".to_owned());
+        }
+        settings.extend([
+            ("node.session.auth.authmethod", "CHAP"),
+            ("node.session.auth.username", user),
+            ("node.session.auth.password", PLACEHOLDER),
+        ]);
+    }
+    let pairs = settings.into_iter().flat_map(|(name, value)| ["--name", name, "--value", value]);
+    node(remote, &Vec::from_iter(["--op", "update"].into_iter().chain(pairs)))?.success()?;
+    chap.map_or(Ok(()), |chap| write_secret(remote, &chap.secret))
+}
+
+fn write_secret(remote: &Remote, secret: &str) -> Result<(), String> {
+    let portals = RECORDS.iter().flat_map(|it| entries(Path::new(it).join(remote.name)));
+    // A record is a file, or a directory with a file for each interface.
+    let files = portals.flat_map(|it| if it.is_dir() { entries(it) } else { vec![it] });
+    let mut written =
+        Err(format!("iscsiadm keeps no record in {}; set CHAP in iscsid.conf", RECORDS.join(" or ")));
+    for file in files {
+        let cannot = |error| format!("cannot update {}: {error}", file.display());
+        let record = fs::read_to_string(&file).map_err(cannot)?;
+        if record.contains(PLACEHOLDER) {
+            fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o600))
+                .map_err(cannot)?;
+            written = Ok(fs::write(&file, record.replace(PLACEHOLDER, secret)).map_err(cannot)?);
+        }
+    }
+    written
+}
+
+fn load_modules() -> Result<(), String> {
+    program::load_module("iscsi_tcp", "/sys/class/iscsi_transport/tcp")?;
+    program::load_module("sd_mod", "/sys/class/scsi_disk")
+}
+
+pub(super) fn log_in(remote: &Remote, chap: Option<&Chap>) -> Result<(), String> {
+    let Remote { name, portal, .. } = remote;
+    load_modules()?;
+    write_record(remote, chap).map_err(|why| format!("cannot prepare the login to {name}: {why}"))?;
+    let output = node(remote, &["--login"])?;
+    match output.code() {
+        Some(0 | SESSION_EXISTS) => Ok(()),
+        Some(NOT_AUTHORIZED) => Err(format!(
+            "{name} refuses this node; allow {} on the storage, and check CHAP in /etc/iscsi/iscsid.conf",
+            initiator().unwrap_or_else(|| "its initiator".to_owned())
+        )),
+        Some(_) | None => {
+            // The first line only repeats the record.
+            let reason = output.stderr.lines().find_map(|it| it.split_once("reported error ")).map(|it| it.1);
+            let why = reason.map_or_else(|| output.complaint(), str::to_owned);
+            Err(format!("cannot log in to {name} at {portal}: {why}; check the `url` and the storage"))
+        }
+    }
+}
+
+fn initiator() -> Option<String> {
+    let file = text("/etc/iscsi/initiatorname.iscsi").ok()?;
+    file.lines().find_map(|it| it.strip_prefix("InitiatorName=")).map(str::to_owned)
+}
+
+/// Finds a LUN that was mapped or has grown since the login.
+pub(super) fn rescan(session: &Session, lun: u32) -> Result<(), String> {
+    match session.disks.get(&lun) {
+        Some(disk) => disk.rescan(),
+        None => on_session(session, "--rescan"),
+    }
+}
+
+pub(super) fn log_out(session: &Session) -> Result<(), String> {
+    on_session(session, "--logout")
+}
+
+fn on_session(session: &Session, action: &str) -> Result<(), String> {
+    program::run("iscsiadm", ["--mode", "session", "--sid", id(&session.sysfs), action], LOGIN_MAX).map(drop)
+}
+
+pub(super) fn lacks() -> Vec<String> {
+    // iscsid listens there, or systemd does for it.
+    let is_served = text("/proc/net/unix").is_ok_and(|it| it.contains("@ISCSIADM_ABSTRACT_NAMESPACE"));
+    let daemon =
+        || (!is_served).then(|| "iscsid is not running; run `systemctl enable --now iscsid`".to_owned());
+    program::missing("iscsiadm").or_else(daemon).into_iter().chain(load_modules().err()).collect()
+}

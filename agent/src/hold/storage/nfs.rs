@@ -1,0 +1,108 @@
+//! NFS exports. The mount makes the connection, so there is only the server to find, and the last user to wait for.
+
+use super::portal::Portal;
+use super::{Source, retry};
+use crate::disk::entries;
+use crate::hold::program;
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+const PORT: u16 = 2049;
+/// The kernel's NFS file systems, mounted or not: `NV SERVER PORT DEV FSID FSC`.
+const VOLUMES: &str = "/proc/fs/nfsfs/volumes";
+/// The kernel may drop a file system a moment after its last mount.
+const LINGER_MAX: Duration = Duration::from_millis(200);
+
+pub(super) fn connect(portal: Portal, path: &str) -> Result<Source, String> {
+    // mount.nfs would try for two minutes.
+    portal.reach()?;
+    let options = (portal.port != PORT).then(|| format!("port={}", portal.port));
+    Ok(Source { what: format!("{}:{path}", portal.bracketed()), is_block: false, options })
+}
+
+/// `Err` while the export is mounted in any mount namespace, or may have open files after a lazy unmount.
+pub(super) fn expect_unused(portal: Portal, path: &str) -> Result<(), String> {
+    let export = format!("{}:{path}", portal.bracketed());
+    retry(LINGER_MAX, || {
+        let devices = devices(portal)?;
+        let mounts = if devices.is_empty() { Vec::new() } else { mounts() };
+        for device in devices {
+            let mut its = mounts.iter().filter(|it| it.device == device).peekable();
+            // The kernel does not tell which export such a file system is, so it may be ours.
+            if its.peek().is_none() {
+                return Err(format!(
+                    "an export of {} is unmounted but still in use; stop the processes that have its files open",
+                    portal.host
+                ));
+            }
+            if let Some(NfsMount { pid, .. }) =
+                its.find(|it| std::path::Path::new(&it.path).starts_with(path))
+            {
+                return Err(format!(
+                    "{export} is still mounted for process {pid}; see `findmnt --task {pid}`"
+                ));
+            }
+        }
+        Ok(())
+    })
+}
+
+/// `MAJOR:MINOR` of each file system that the kernel has from this server.
+fn devices(portal: Portal) -> Result<Vec<String>, String> {
+    let table = match fs::read_to_string(VOLUMES) {
+        Ok(table) => table,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        Err(error) => return Err(format!("cannot read {VOLUMES}: {error}")),
+    };
+    let hex = |address: SocketAddr| match address.ip() {
+        IpAddr::V4(ip) => format!("{:08x}", ip.to_bits()),
+        IpAddr::V6(ip) => format!("{:032x}", ip.to_bits()),
+    };
+    let servers = Vec::from_iter(portal.resolve()?.into_iter().map(hex));
+    let device = |line: &str| match Vec::from_iter(line.split_whitespace())[..] {
+        [_, server, _, device, ..] if servers.iter().any(|it| it == server) => Some(device.to_owned()),
+        _ => None,
+    };
+    Ok(table.lines().filter_map(device).collect())
+}
+
+struct NfsMount {
+    pid: u32,
+    device: String,
+    /// On the server.
+    path: String,
+}
+
+/// The NFS mounts of every mount namespace that has a process.
+fn mounts() -> Vec<NfsMount> {
+    let (mut seen, mut mounts) = (BTreeSet::new(), Vec::new());
+    for process in entries("/proc") {
+        let Ok(pid) = super::block::file_name(&process).parse() else { continue };
+        // A process sees only the mounts below its root directory. One that has ended meanwhile has none.
+        let view = ["ns/mnt", "root"].map(|link| fs::read_link(process.join(link)).ok());
+        if seen.contains(&view) {
+            continue;
+        }
+        let Ok(table) = fs::read(process.join("mountinfo")) else { continue };
+        seen.insert(view);
+        mounts.extend(String::from_utf8_lossy(&table).lines().filter_map(|line| parse_mount(pid, line)));
+    }
+    mounts
+}
+
+/// A line of `mountinfo` (proc(5)).
+fn parse_mount(pid: u32, line: &str) -> Option<NfsMount> {
+    let (mount, file_system) = line.split_once(" - ")?;
+    let (kind, rest) = file_system.split_once(' ')?;
+    let path = rest.split(' ').next()?.split_once(":/")?.1;
+    let device = mount.split(' ').nth(2)?.to_owned();
+    ["nfs", "nfs4"].contains(&kind).then(|| NfsMount { pid, device, path: format!("/{path}") })
+}
+
+pub(super) fn lacks() -> Vec<String> {
+    let module = program::load_module("nfs", VOLUMES).err();
+    program::missing("mount.nfs").into_iter().chain(module).collect()
+}

@@ -1,0 +1,54 @@
+//! NVMe/TCP controllers, by `nvme`.
+
+use super::block::{Disk, file_name};
+use super::session::{LOGIN_MAX, Remote, Session};
+use crate::disk::{entries, text};
+use crate::hold::program;
+use std::path::PathBuf;
+
+pub(super) fn session(remote: &Remote) -> Result<Option<Session>, String> {
+    for sysfs in entries("/sys/class/nvme") {
+        let read = |file| text(sysfs.join(file)).unwrap_or_default();
+        let address = read("address");
+        let part = |key| address.split(',').find_map(|it| it.strip_prefix(key)).unwrap_or_default();
+        if read("subsysnqn") == remote.name && remote.portal.is(part("traddr="), part("trsvcid="))? {
+            let disk = |namespace: PathBuf| {
+                let number = text(namespace.join("nsid")).ok()?.parse().ok()?;
+                Some((number, Disk::named(&device_name(file_name(&namespace)))))
+            };
+            let disks = entries(&sysfs).into_iter().filter_map(disk).collect();
+            return Ok(Some(Session { is_up: read("state") == "live", disks, sysfs }));
+        }
+    }
+    Ok(None)
+}
+
+/// With the kernel's own multipath, a controller has the hidden path `nvme1c3n2` to the device `nvme1n2`.
+fn device_name(path: &str) -> String {
+    let parts = path.split_once('c').and_then(|(subsystem, rest)| Some((subsystem, rest.split_once('n')?.1)));
+    parts.map_or_else(|| path.to_owned(), |(subsystem, namespace)| format!("{subsystem}n{namespace}"))
+}
+
+fn load_module() -> Result<(), String> {
+    program::load_module("nvme_tcp", "/sys/module/nvme_tcp")
+}
+
+pub(super) fn log_in(Remote { portal, name, .. }: &Remote) -> Result<(), String> {
+    load_module()?;
+    // The kernel takes no host name, and would wait two minutes for an address that does not answer.
+    let (ip, port) = (portal.reach()?.ip().to_string(), portal.port.to_string());
+    let args = ["connect", "--transport", "tcp", "--traddr", &ip, "--trsvcid", &port, "--nqn", name];
+    program::run("nvme", args, LOGIN_MAX).map(drop).map_err(|why| {
+        format!(
+            "cannot connect to {name}; check the `url`, and allow /etc/nvme/hostnqn on the storage ({why})"
+        )
+    })
+}
+
+pub(super) fn log_out(session: &Session) -> Result<(), String> {
+    program::run("nvme", ["disconnect", "--device", file_name(&session.sysfs)], LOGIN_MAX).map(drop)
+}
+
+pub(super) fn lacks() -> Vec<String> {
+    program::missing("nvme").into_iter().chain(load_module().err()).collect()
+}
