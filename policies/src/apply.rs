@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use vocabulary::words::*;
-use vocabulary::{Action, Capabilities};
+use vocabulary::{Action, Capabilities, Doubt, Outcome};
 
 /// Objects that the event of a forced order names; a whole inventory may be forced at once.
 const ABOUT_MAX: usize = 20;
@@ -208,6 +208,7 @@ impl ClusterState {
             | Command::Maintain { .. }
             | Command::Pause { .. }
             | Command::Evacuate { .. }
+            | Command::Move { .. }
             | Command::Drain { .. }
             | Command::Fence { .. }
             | Command::ConfirmOff { .. }
@@ -275,6 +276,10 @@ impl ClusterState {
             Step::Resolve { token, outcome } => self.resolve(story, *token, outcome)?,
             Step::Place { plan, tried } => self.place(story, *plan, *tried)?,
             Step::Finish { plan, seen } => self.finish(story, *plan, seen)?,
+            Step::Fail { plan, why } => self.fail(story, *plan, why)?,
+            Step::Holder { node, seen, status } => self.take_holder_report(story, node, *seen, status)?,
+            Step::HolderSilent { node } => self.mark_holder_silent(story, node)?,
+            Step::HttpProbed { node, answers } => self.take_http_probe(story, node, *answers)?,
             Step::Stick { plan, why } => {
                 let plan = self.plan_mut(*plan)?;
                 plan.stuck.clone_from(why);
@@ -358,8 +363,11 @@ impl ClusterState {
                 .topic()
                 .ok_or_else(|| Rejected::BadValue { what: "the batch".to_owned(), why: why() })?;
             self.node(node)?;
+            let invalid = |why| Rejected::BadValue { what: node_key(node), why };
             if let Step::Discover { found, .. } = step {
-                found.check().map_err(|why| Rejected::BadValue { what: node_key(node), why })?;
+                found.check().map_err(invalid)?;
+            } else if let Step::Holder { status, .. } = step {
+                status.check().map_err(invalid)?;
             }
         }
         steps.iter().try_for_each(|step| self.lead(story, step))
@@ -407,7 +415,7 @@ impl ClusterState {
         // Nothing was done yet: a failover whose reason is gone is called off (R6).
         let by_health = |plan: &&Plan| match plan.decision.cause {
             Cause::Silent | Cause::PowerOff | Cause::Gasped | Cause::GrayTooLong => true,
-            Cause::Ordered | Cause::DidNotStart => false,
+            Cause::Ordered | Cause::DidNotStart | Cause::ServiceFailed => false,
         };
         let plan = self.plan_of_node(node).filter(|plan| plan.phase == Phase::Reserved).filter(by_health);
         match plan.map(|plan| (plan.id, plan.decision.from == *node)) {
@@ -444,6 +452,7 @@ impl ClusterState {
             | Phase::Fencing
             | Phase::Done
             | Phase::Replaced
+            | Phase::Failed
             | Phase::Cancelled => {
                 return Err(Rejected::WrongPhase { plan: old, phase: plan.phase });
             }
@@ -454,6 +463,8 @@ impl ClusterState {
             return Err(Rejected::NotAStep { plan: old, action });
         }
         let mut next = self.clone();
+        let waited = plan.service_start().map_or(Millis(0), |start| story.at.since(start.at));
+        next.end_service_start(story, old, &Outcome::Unknown(Doubt::NoAnswer { waited }))?;
         if let Some(plan) = next.plans.get_mut(&old) {
             enter(plan, Phase::Replaced, story.at);
             plan.stuck = None;
@@ -525,6 +536,7 @@ impl ClusterState {
             intents: vec![],
             proof: None,
             entered: vec![(Phase::Reserved, story.at)],
+            milestones: vec![],
         };
         let text = match (&decision.instance, &decision.spare) {
             (Some(instance), Some(spare)) if decision.is_in_place() => {
@@ -561,7 +573,12 @@ impl ClusterState {
         match plan.phase {
             // Without any device only an operator's word can be the proof, and no intent comes before it.
             Phase::Reserved | Phase::Stopping | Phase::Fencing => {}
-            Phase::Moving | Phase::Starting | Phase::Done | Phase::Replaced | Phase::Cancelled => {
+            Phase::Moving
+            | Phase::Starting
+            | Phase::Done
+            | Phase::Replaced
+            | Phase::Cancelled
+            | Phase::Failed => {
                 return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
             }
         }
@@ -570,33 +587,42 @@ impl ClusterState {
         let policy = self.policy(&plan.decision.policy.0)?;
         let vouched = from.confirmed_off.as_ref().map(|order| (order.by.as_str(), order.reason.as_str()));
         let carried = self.carried(plan).or(instance).map(|record| &*record.instance);
-        let proof = prove(plan, &from.node, carried, &policy.policy, tried, vouched)
+        let proof = prove(&self.providers, plan, &from.node, carried, &policy.policy, tried, vouched)
             .map_err(|missing| Rejected::NotProven { plan: id, missing })?;
         let is_in_place = plan.decision.is_in_place();
         let old_disk = instance.and_then(|record| OldDisk::of(record, plan.decision.rollback.as_ref()));
         let (from, spare) = (plan.decision.from.clone(), plan.decision.spare.clone());
         let (instance, epoch) = (plan.decision.instance.clone(), plan.epoch);
-        let strike = (plan.decision.cause != Cause::Ordered).then_some(story.at);
+        let (cause, is_released) = (plan.decision.cause.clone(), plan.is_released());
+        let strike = (cause != Cause::Ordered && !is_released).then_some(story.at);
         let plan = self.plan_mut(id)?;
         plan.proof = Some(proof.clone());
         plan.stuck = None;
         enter(plan, if instance.is_some() { Phase::Moving } else { Phase::Done }, story.at);
         let keys = plan_keys(plan);
+        let (code, what) = if is_released { ("node_vacated", "a spare") } else { ("node_fenced", "fenced") };
         story.tell(
             &keys,
-            "node_fenced",
+            code,
             json!({ "failover": id, "node": from }),
-            format!("failover {id}: {from} is fenced: {proof}"),
+            format!("failover {id}: {from} is {what}: {proof}"),
         );
         let record = self.node_mut(&from)?;
-        if is_in_place {
+        record.http_failing = None;
+        if !matches!(proof.accepted(), Accepted::IsolationAlone { .. }) {
+            record.forget_holding();
+        }
+        if is_released {
+            record.state = NodeState::Spare;
+            record.maintenance.take_if(|order| order.pause.is_some());
+        } else if is_in_place {
             // An instance that was shut down is about to run.
             record.maintenance.take_if(|order| order.pause.is_some());
         } else {
             record.state = NodeState::Quarantined { plan: id, proof, unclean: None };
             record.old_disk = old_disk.or(record.old_disk.take());
         }
-        record.fence_order = None;
+        record.fence_order.take_if(|_| !is_released);
         record.confirmed_off = None;
         record.withheld = None;
         record.strikes.extend(strike);
@@ -607,6 +633,8 @@ impl ClusterState {
                 record.node = spare.clone();
                 record.epoch = epoch;
                 record.evacuate = None;
+                record.was_moved =
+                    cause == Cause::ServiceFailed || record.was_moved && cause != Cause::Ordered;
                 record.copy.iter_mut().for_each(|copy| copy.move_on(story));
             }
             story.tell(
@@ -646,6 +674,23 @@ impl ClusterState {
             record.verdict = Verdict::Healthy;
             record.judged = story.at;
         }
+        Ok(())
+    }
+
+    fn fail(&mut self, story: &mut Story, id: PlanId, why: &str) -> Result<(), Rejected> {
+        let plan = self.plan_mut(id)?;
+        let start = plan.service_start().filter(|start| plan.phase == Phase::Starting && start.end.is_none());
+        let start = start.ok_or(Rejected::WrongPhase { plan: id, phase: plan.phase })?;
+        let doubt = Doubt::Failed { waited: story.at.since(start.at), last: why.to_owned() };
+        self.end_service_start(story, id, &Outcome::Unknown(doubt))?;
+        let plan = self.plan_mut(id)?;
+        enter(plan, Phase::Failed, story.at);
+        plan.stuck = None;
+        let values = json!({ "failover": id, "instance": plan.decision.instance, "why": why });
+        let text = format!(
+            "failover {id} has failed: the spare has the volumes and addresses, but the service does not start: {why}"
+        );
+        story.tell(&plan_keys(plan), "failover_failed", values, text);
         Ok(())
     }
 

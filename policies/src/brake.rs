@@ -194,8 +194,13 @@ fn fences_begun(state: &ClusterState, memory: &Memory, now: Mono) -> u32 {
         None => plan.phase == Phase::Reserved,
     };
     // A node that is fenced first and moved from later is fenced once.
-    let nodes: BTreeSet<&NodeId> =
-        state.plans.values().filter(recent).map(|plan| &plan.decision.from).collect();
+    let nodes: BTreeSet<&NodeId> = state
+        .plans
+        .values()
+        .filter(|plan| !plan.is_released())
+        .filter(recent)
+        .map(|plan| &plan.decision.from)
+        .collect();
     count(nodes.len())
 }
 

@@ -4,7 +4,7 @@ use crate::access::AccessChange;
 use crate::applies::Applies;
 use crate::plan::{Decision, Evidence, Phase, Verdict};
 use crate::policy::{
-    Acting, Backups, BadPolicy, Brakes, Detection, Fencing, LocalDisks, Policy, Spares, Takeover,
+    Acting, Backups, BadPolicy, Brakes, Detection, Fencing, LocalDisks, Policy, Services, Spares, Takeover,
 };
 use crate::values::Values;
 use crate::waiting::Waiting;
@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use vocabulary::words::*;
 use vocabulary::{
-    Action, Capabilities, DiskReport, FenceDevice, Instance, Level, Node, Outcome, Provider, Wiring,
+    Action, Capabilities, DiskReport, FenceDevice, HolderStatus, Instance, Level, Node, Outcome, Provider,
+    Wiring,
 };
 
 /// One entry of the replicated log.
@@ -71,6 +72,8 @@ struct PolicyTable {
     backups: Backups,
     #[serde(default, skip_serializing_if = "LocalDisks::is_unset")]
     disks: LocalDisks,
+    #[serde(default, skip_serializing_if = "Services::is_default")]
+    services: Services,
 }
 
 impl From<PolicyTable> for PolicyDocument {
@@ -86,16 +89,51 @@ impl From<PolicyTable> for PolicyDocument {
             acting,
             backups,
             disks,
+            services,
         } = table;
-        let policy = Policy { applies, detection, fencing, takeover, brakes, spares, acting, backups, disks };
+        let policy = Policy {
+            applies,
+            detection,
+            fencing,
+            takeover,
+            brakes,
+            spares,
+            acting,
+            backups,
+            disks,
+            services,
+        };
         PolicyDocument { name, policy }
     }
 }
 
 impl From<PolicyDocument> for PolicyTable {
     fn from(PolicyDocument { name, policy }: PolicyDocument) -> Self {
-        let Policy { applies, detection, fencing, takeover, brakes, spares, acting, backups, disks } = policy;
-        PolicyTable { name, applies, detection, fencing, takeover, brakes, spares, acting, backups, disks }
+        let Policy {
+            applies,
+            detection,
+            fencing,
+            takeover,
+            brakes,
+            spares,
+            acting,
+            backups,
+            disks,
+            services,
+        } = policy;
+        PolicyTable {
+            name,
+            applies,
+            detection,
+            fencing,
+            takeover,
+            brakes,
+            spares,
+            acting,
+            backups,
+            disks,
+            services,
+        }
     }
 }
 
@@ -176,6 +214,13 @@ pub enum Command {
         /// How long its system has to shut down.
         shutdown: Millis,
     },
+    /// Move an instance as a drain does, without the cordon. A held instance is stopped by its holder, and its node stays on.
+    Move {
+        instance: InstanceId,
+        /// `None`: the best spare.
+        to: Option<NodeId>,
+        reason: String,
+    },
     /// Fence a node, whatever its health. If it carries an instance, a failover follows.
     Fence { node: NodeId, reason: String },
     /// An operator vouches that a node that is being fenced is off: replaces the power proof, not the isolation.
@@ -253,6 +298,7 @@ pub enum Pause {
 #[serde(rename_all = "snake_case")]
 pub enum Request {
     Evacuate(InstanceId),
+    Move(InstanceId),
     Drain(NodeId),
     Fence(NodeId),
     Release(NodeId),
@@ -263,6 +309,7 @@ impl Request {
     pub fn words(&self) -> (&'static str, &str) {
         match self {
             Request::Evacuate(name) => ("evacuate", name.as_str()),
+            Request::Move(name) => ("move", name.as_str()),
             Request::Drain(name) => ("drain", name.as_str()),
             Request::Fence(name) => ("fence", name.as_str()),
             Request::Release(name) => ("release", name.as_str()),
@@ -374,6 +421,26 @@ pub enum Step {
         plan: PlanId,
         seen: String,
     },
+    /// The spare has the volumes and addresses, but the service does not start. Another spare would do no better.
+    Fail {
+        plan: PlanId,
+        why: String,
+    },
+    /// A holder's report differs from its last.
+    Holder {
+        node: NodeId,
+        /// See [`vocabulary::HolderReport::seen`].
+        seen: LogIndex,
+        status: Box<HolderStatus>,
+    },
+    HolderSilent {
+        node: NodeId,
+    },
+    /// The `probe.http` of a node with an agent has begun or ceased to fail.
+    HttpProbed {
+        node: NodeId,
+        answers: bool,
+    },
     /// The plan needs a human, or does no longer (`None`).
     Stick {
         plan: PlanId,
@@ -481,6 +548,7 @@ impl Command {
             | Command::Disarm { .. }
             | Command::Pause { .. }
             | Command::Evacuate { .. }
+            | Command::Move { .. }
             | Command::Fence { .. }
             | Command::ConfirmOff { .. }
             | Command::Cancel { .. }
@@ -509,6 +577,8 @@ pub enum Topic {
     Verdict,
     Refusal,
     Hardware,
+    Holder,
+    Http,
 }
 
 impl Step {
@@ -519,6 +589,8 @@ impl Step {
             Step::Judge { node, .. } => Some((Topic::Verdict, node)),
             Step::Withhold { node, .. } => Some((Topic::Refusal, node)),
             Step::Discover { node, .. } => Some((Topic::Hardware, node)),
+            Step::Holder { node, .. } | Step::HolderSilent { node } => Some((Topic::Holder, node)),
+            Step::HttpProbed { node, .. } => Some((Topic::Http, node)),
             _ => None,
         }
     }

@@ -11,9 +11,9 @@ use crate::fence_readiness::{FenceReadiness, start_blocker, unfenceable};
 use crate::ladder::Rung;
 use crate::memory::{LastPower, Presence};
 use crate::placement::{
-    Candidate, Preference, Wish, candidates, choose, elsewhere, misfit, preference, takes_part,
+    Candidate, Preference, Wish, candidates, choose, choose_named, elsewhere, misfit, preference, takes_part,
 };
-use crate::plan::Verdict;
+use crate::plan::{Verdict, unrevocable};
 use crate::policy::{After, Mode, Spares};
 use crate::readiness::{Checked, lacks};
 use crate::risk::{LastResort, Risk, safest};
@@ -42,6 +42,12 @@ pub struct Coverage {
     /// Covered instances that have only spares that may not start.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub last_resorts: BTreeMap<InstanceId, LastResort>,
+    /// The shared volumes and addresses for which an instance's failover needs power seen off.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub needs_power_off: BTreeMap<InstanceId, Vec<String>>,
+    /// Instances whose spare would be powered on, but not told what to become.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub untold: BTreeSet<InstanceId>,
 }
 
 /// What would happen to one instance.
@@ -140,6 +146,29 @@ impl Coverage {
             .take(view.fence_faults(state), &view.needed)
     }
 
+    /// The spare that `hactl instance move` would take now.
+    ///
+    /// # Errors
+    /// Why the order would have to wait for one.
+    pub fn spare_for_move(
+        state: &ClusterState,
+        view: &View,
+        record: &InstanceRecord,
+        to: Option<&NodeId>,
+    ) -> Result<NodeId, Waiting> {
+        let none = |missing| Waiting::NoFittingSpare { missing };
+        let (from, policy) =
+            state.nodes.get(&record.node).zip(state.policies.get(&record.policy)).ok_or(none(vec![]))?;
+        let (instance, policy) = (&record.instance, &policy.policy);
+        let wish = Wish { instance, spares: &policy.spares, from, kexecs: state.kexecs(instance, policy) };
+        let candidates = Troubles::of(view).candidates(state, view);
+        let choice = match to {
+            Some(to) => choose_named(state, &candidates, &wish, to),
+            None => choose(state, &candidates, &wish),
+        };
+        choice.map(|choice| choice.spare).map_err(none)
+    }
+
     /// Instances that would not come back by themselves.
     pub fn uncovered(&self) -> impl Iterator<Item = (&InstanceId, &Waiting)> {
         self.instances.iter().filter_map(|(name, cover)| match cover {
@@ -165,7 +194,14 @@ impl Troubles {
             let power = power.map_or(LastPower::NeverAsked, |(power, _)| LastPower::of(power));
             let fence_fault = node.and_then(|node| start_blocker(&node.fence.as_ref()?.levels));
             let boot_risk = node.and_then(|node| Risk::of_boot(&node.fence.as_ref()?.levels));
-            Presence { power, fence_fault, boot_risk, waits_hot: node.is_some_and(NodeView::waits_hot) }
+            let is_heard = node.is_some_and(|node| node.heard().is_some());
+            Presence {
+                power,
+                fence_fault,
+                boot_risk,
+                is_heard,
+                waits_hot: node.is_some_and(NodeView::waits_hot),
+            }
         };
         candidates(state, presence, &|check| self.about(check), view.at)
     }
@@ -216,6 +252,10 @@ impl<'a> Survey<'a> {
         for record in self.state.instances.values() {
             let name = &record.instance.name;
             let Some(from) = self.state.nodes.get(&record.node) else { continue };
+            let unrevoked = unrevocable(&self.state.providers, &record.instance);
+            coverage.needs_power_off.extend((!unrevoked.is_empty()).then(|| (name.clone(), unrevoked)));
+            let is_told = record.instance.is_told_to_spare() || self.state.protects_disk(record);
+            coverage.untold.extend((!is_told).then(|| name.clone()));
             if let Some(plan) = self.state.plan_of_instance(name) {
                 coverage.instances.insert(name.clone(), Cover::Moving(plan.id));
                 continue;
@@ -225,6 +265,7 @@ impl<'a> Survey<'a> {
             }
             let trouble = |check: &Check| self.troubles.about(check);
             let obstacle = obstacle(self.state, record, from)
+                .or_else(|| self.state.held_elsewhere(record))
                 .or_else(|| self.state.disk_obstacle(record, self.now))
                 .or_else(|| needed.get(&record.node).cloned())
                 .or_else(|| {
@@ -366,10 +407,15 @@ fn obstacle(state: &ClusterState, record: &InstanceRecord, from: &NodeRecord) ->
         return Some(Waiting::Maintenance { node, reason: order.reason.clone() });
     }
     let fencing = &state.policies.get(&record.policy)?.policy.fencing;
-    let isolable = !instance.volumes.is_empty() || !from.node.ports.is_empty() || state.protects_disk(record);
+    let isolable = !instance.volumes.is_empty()
+        || !from.node.ports.is_empty()
+        || state.protects_disk(record)
+        || instance.is_held();
+    let needs_power =
+        fencing.isolation_alone == After::Never || !unrevocable(&state.providers, instance).is_empty();
     if from.verdict == Verdict::Unknown {
         Some(Waiting::NeverHeard)
-    } else if from.node.fencing.is_empty() && fencing.isolation_alone == After::Never {
+    } else if from.node.fencing.is_empty() && needs_power {
         Some(Waiting::PowerProofMissing { node, last: None, isolation_alone: After::Never })
     } else if !isolable && !fencing.power_alone {
         Some(Waiting::NothingToIsolate { node })

@@ -3,7 +3,7 @@
 //! Why it exists: hardware is scrapped and services end, and what is gone must not be counted on. What is deleted leaves
 //! nothing behind that could hit whoever gets its name, its BMC or its volumes next: a node goes only when it is a spare,
 //! which it is not before every older command against it has drained (R5). What it never does: touch the world. What runs
-//! goes on running, and has the volumes and ports that it had.
+//! goes on running, and has the volumes and ports that it had; only a held instance is stopped, by its holder.
 
 use crate::apply::{Story, instance_key, node_key, not_there};
 use crate::command::{Object, Rejected};
@@ -28,7 +28,7 @@ impl ClusterState {
                 story.tell(&[node_key(node)], "deleted", values, text);
             }
             Object::Instance(instance) => {
-                let (node, freed) = self.delete_instance(instance, order)?;
+                let (node, freed) = self.delete_instance(instance, order, story.index)?;
                 let about = [instance_key(instance), node_key(&node)];
                 story.tell(&about, "deleted", values, text);
                 story.tell(&about, "node_freed", json!({ "node": node }), freed);
@@ -78,6 +78,11 @@ impl ClusterState {
                 order.by, order.reason
             ));
         }
+        if record.leftovers.is_some() {
+            return in_use(format!(
+                "it may still have volumes or addresses; wait for its holder to release them, or run `hactl node fence {name}`"
+            ));
+        }
         if let Some(errand) = record.open() {
             return in_use(format!(
                 "a request by {} is in progress ({}); wait for it to finish",
@@ -90,9 +95,14 @@ impl ClusterState {
 
     /// Forgets the protection of an instance. Its node still runs it, with its volumes: it is cordoned, so that it is taken
     /// for no other before a human has looked after it, and is no spare before older commands have drained.
-    fn delete_instance(&mut self, name: &InstanceId, order: Order) -> Result<(NodeId, String), Rejected> {
+    fn delete_instance(
+        &mut self,
+        name: &InstanceId,
+        order: Order,
+        index: LogIndex,
+    ) -> Result<(NodeId, String), Rejected> {
         let known = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
-        let (node, epoch) = (known.node.clone(), known.epoch);
+        let (node, epoch, old) = (known.node.clone(), known.epoch, known.instance.clone());
         if let Some(plan) = self.plan_of_instance(name).or_else(|| self.plan_of_node(&node)) {
             return Err(Rejected::PlanExists { what: instance_key(name), plan: plan.id });
         }
@@ -113,7 +123,15 @@ impl ClusterState {
         }
         record.withheld = None;
         record.approved = None;
+        record.http_failing = None;
         let freed = match record.state {
+            NodeState::Active { .. } if old.is_held() => {
+                record.cordoned = true;
+                record.state = NodeState::Cleaning { plan: None, order, proof: None };
+                format!(
+                    "{node} stops {name}, and is cordoned; run `hactl node uncordon {node}` to use it as a spare"
+                )
+            }
             NodeState::Active { .. } => {
                 record.cordoned = true;
                 record.verdict = Verdict::Unknown;
@@ -131,6 +149,7 @@ impl ClusterState {
         };
         self.epochs_gone = self.epochs_gone.max(epoch);
         self.instances.remove(name);
+        self.note_removed_parts(&node, &old, index);
         Ok((node, freed))
     }
 

@@ -38,6 +38,9 @@ impl NodeRecord {
             wirings: vec![],
             drill: None,
             old_disk: None,
+            holder: None,
+            leftovers: None,
+            http_failing: None,
         }
     }
 }
@@ -67,6 +70,7 @@ impl ClusterState {
         for provider in &documents.providers {
             let what = || format!("provider/{}", provider.name);
             provider.kind.check().map_err(|why| Rejected::BadValue { what: what(), why })?;
+            self.check_volumes_stay(provider)?;
             let old = self.providers.insert(provider.name.clone(), provider.clone());
             tell(format!("provider/{}", provider.name), old.is_none());
         }
@@ -76,11 +80,13 @@ impl ClusterState {
             tell(format!("node/{}", node.name), new);
         }
         for instance in &documents.instances {
-            let new = self.describe_instance(instance)?;
+            let new = self.describe_instance(instance, index)?;
             tell(format!("instance/{}", instance.name), new);
         }
         self.check_claims()?;
         self.check_members()?;
+        self.check_services()?;
+        self.check_leftovers(&documents.instances)?;
         if self.level >= vocabulary::Level::PROOFS {
             self.check_bmcs(&changed_bmcs)?;
         }
@@ -127,6 +133,7 @@ impl ClusterState {
                 record.no_drill()?;
                 // Its addresses may be new: what we saw under the old ones counts no longer.
                 record.verdict = Verdict::Unknown;
+                record.http_failing = None;
             }
             record.wirings = record.wirings_for(node);
             record.node = Arc::new(node.clone());
@@ -200,7 +207,7 @@ impl ClusterState {
         Ok(())
     }
 
-    fn describe_instance(&mut self, instance: &Instance) -> Result<bool, Rejected> {
+    fn describe_instance(&mut self, instance: &Instance, index: LogIndex) -> Result<bool, Rejected> {
         let what = format!("instance/{}", instance.name);
         let bad = |why: String| Rejected::BadValue { what: what.clone(), why };
         let tables = [&instance.needs, &instance.labels].map(BTreeMap::len);
@@ -261,7 +268,9 @@ impl ClusterState {
             return Err(Rejected::WrongState { node, found, wanted: "spare".to_owned() });
         }
         if let Some(record) = self.instances.get_mut(&instance.name) {
-            record.instance = Arc::new(Instance { disk: record.instance.disk.clone(), ..instance.clone() });
+            let new = Arc::new(Instance { disk: record.instance.disk.clone(), ..instance.clone() });
+            let (old, node) = (std::mem::replace(&mut record.instance, new), record.node.clone());
+            self.note_removed_parts(&node, &old, index);
             return Ok(false);
         }
         // Boot services and agents remember the epochs of a name; those of one that was deleted are not used again.
@@ -280,6 +289,7 @@ impl ClusterState {
             policy: instance.policy.clone().unwrap_or_default(),
             backups: vec![],
             copy: None,
+            was_moved: false,
         };
         self.instances.insert(instance.name.clone(), record);
         Ok(true)
@@ -340,8 +350,8 @@ pub(crate) fn check_node(node: &Node) -> Result<(), Rejected> {
     if let Err(why) = node.capabilities.check() {
         return bad(why);
     }
-    let Node { domains, labels, fencing, ports, boot_macs, .. } = node;
-    let lists = [domains.len(), labels.len(), fencing.len(), ports.len(), boot_macs.len()];
+    let Node { domains, labels, fencing, ports, boot_macs, links, .. } = node;
+    let lists = [domains.len(), labels.len(), fencing.len(), ports.len(), boot_macs.len(), links.len()];
     if lists.into_iter().any(|length| length > LIST_MAX) {
         return bad(format!("a list has more than {LIST_MAX} items"));
     }

@@ -317,7 +317,12 @@ impl ClusterState {
             let instance = &record.instance;
             let why = if instance.boot.is_some() {
                 Some("it has a `boot` source, so it does not start from that disk".to_owned())
-            } else if instance.member.is_some() {
+            } else if instance.is_held() {
+                Some(
+                    "it has `addresses`, `mounts` or `units`, so it runs on the spare's own system"
+                        .to_owned(),
+                )
+            } else if self.member_on(&record.node).is_some() || instance.member.is_some() {
                 Some("it runs a member, so after a power cut each would wait for the other".to_owned())
             } else {
                 self.disk_provider(record).err().filter(|_| record.copy.is_none())

@@ -46,6 +46,10 @@ impl NodeRecord {
             ),
             // After its instance was deleted, a cordoned node may still have the volumes.
             (self.cordoned, "it is cordoned; uncordon it first"),
+            (
+                self.node.member.is_some(),
+                "a member runs on it, so it stays on; `hactl coverage` shows what it lacks",
+            ),
             (self.maintenance.is_some(), "it is in maintenance; end that first"),
             (self.is_ordered(), "a power command is in progress; try again when it has finished"),
             (self.node.fencing.is_empty(), "it has no fence device to power it on; add one"),

@@ -6,6 +6,7 @@ mod lead;
 mod learn;
 mod outlets;
 mod report;
+mod services;
 
 use crate::command::{Command, Object, Owner, Proposal, Step};
 use crate::doubt::{MassSilence, Witnesses};
@@ -15,7 +16,7 @@ use crate::ledger::Operation;
 use crate::means::{FenceLevel, Means};
 use crate::memory::{Memory, PowerReading};
 use crate::pace::pause_after;
-use crate::plan::{Phase, Verdict};
+use crate::plan::{Phase, Plan, Verdict};
 use crate::planner::{Desk, Wishes, plan};
 use crate::proposals::{Proposals, topics};
 use crate::quorum::Quorum;
@@ -29,8 +30,8 @@ use crate::wiring::rounds::Rounds;
 use std::collections::{BTreeMap, BTreeSet};
 use vocabulary::words::*;
 use vocabulary::{
-    Capabilities, Check, DeviceCheck, Effect, Finding, Initiators, Level, Outcome, Power, Probe, Provider,
-    Refusal, Report, Seen,
+    Capabilities, Check, DeviceCheck, Effect, Finding, HolderReport, HttpUrl, Initiators, Level, Outcome,
+    Power, Probe, Provider, Refusal, Report, Seen,
 };
 
 /// How often each member reports, even if nothing changed: a third of the age at which a report counts no longer.
@@ -90,6 +91,10 @@ pub enum Input {
     FenceChecked { node: NodeId, levels: Vec<DeviceCheck> },
     /// A node's agent told what hardware it found.
     Found { node: NodeId, found: Box<Capabilities> },
+    /// A node's holder has sent an authentic report.
+    Holder { node: NodeId, report: Box<HolderReport> },
+    /// The answer to [`Output::ProbeHttp`], unless this member could not ask.
+    HttpProbed { node: NodeId, answers: bool },
     /// Another member's report.
     Report(Report),
     /// An effect has ended.
@@ -130,6 +135,8 @@ pub enum Output {
     HandOver(MemberId),
     /// Ask the node's kernel.
     Ask(Ask),
+    /// Ask the service of a node that has an agent.
+    ProbeHttp { node: NodeId, url: HttpUrl },
     /// Read the node's power.
     ReadPower(FenceLevel),
     /// Read each outlet of this fencing level, which is of the driver `agent`. Must be answered.
@@ -198,6 +205,7 @@ pub struct Engine {
     proposals: Proposals,
     outlets: Rounds,
     polls: Schedule,
+    services: services::Services,
     /// After a pass with much work, observations wait until then (`pace.rs`).
     next_pass: Mono,
     audit: audit::Audit,
@@ -224,6 +232,7 @@ impl Engine {
             proposals: Proposals::default(),
             outlets: Rounds::default(),
             polls: Schedule::default(),
+            services: services::Services::default(),
             next_pass: Mono(0),
             audit: audit::Audit::default(),
             waiting: BTreeMap::new(),
@@ -293,6 +302,7 @@ impl Engine {
                     self.ask(node.clone(), now, outputs);
                 }
                 self.witnesses.set(&node, self.witness(&node));
+                self.await_holder(&node, now);
                 if let Change::Silent { .. } | Change::LastGasp(_) = change
                     && let Some(member) = self.state.member_on(&node).filter(|member| *member != self.me)
                 {
@@ -328,6 +338,8 @@ impl Engine {
                     self.memory.found.insert(node, found);
                 }
             }
+            Input::Holder { node, report } => self.holder_reported(node, *report, now),
+            Input::HttpProbed { node, answers } => self.http_probed(node, answers, now),
             Input::Report(report) => {
                 if self.memory.voters.contains(&report.member) && report.member != self.me {
                     if report.series.missed.contains(&self.me) {
@@ -488,9 +500,13 @@ fn is_expected_alive(state: &ClusterState, record: &NodeRecord) -> bool {
         | NodeState::Quarantined { .. }
         | NodeState::Cleaning { .. } => false,
     };
-    let plan = || state.plan_of_node(&record.node.name);
-    carries
-        && plan().is_none_or(|plan| plan.phase == Phase::Reserved && plan.decision.from == record.node.name)
+    let is_watched = |plan: &Plan| match plan.decision.from == record.node.name {
+        true => {
+            plan.phase == Phase::Reserved || plan.phase == Phase::Stopping && plan.service_stop().is_some()
+        }
+        false => plan.has_live_spare(),
+    };
+    carries && state.plan_of_node(&record.node.name).is_none_or(is_watched)
 }
 
 #[cfg(test)]

@@ -80,12 +80,14 @@ pub(crate) fn unfenceable(
     trouble: Trouble,
 ) -> Option<Waiting> {
     let fault = blocker(levels)?;
-    let isolation = isolated(&state.instance_on(node)?.instance, &state.nodes.get(node)?.node);
+    let instance = &state.instance_on(node)?.instance;
+    let isolation = isolated(instance, &state.nodes.get(node)?.node);
     let unprovable: Vec<bool> = isolation
         .map(|check| trouble(&check).is_some_and(|it| matches!(it.finding, Finding::Unprovable(_))))
         .collect();
     let needs_power = unprovable.is_empty()
         || unprovable.contains(&true)
+        || !crate::plan::unrevocable(&state.providers, instance).is_empty()
         || state.policy_of_node(node)?.1.policy.fencing.isolation_alone == After::Never;
     needs_power.then(|| Waiting::Unfenceable { node: node.clone(), fault })
 }

@@ -1,30 +1,59 @@
-//! Members that run inside instances: where that is allowed, and which member goes down with which node.
+//! Members that run on nodes or inside instances: where that is allowed, and which member goes down with which node.
 //!
 //! `quorum.rs` decides when such a node may be stopped.
 
-use crate::apply::instance_key;
+use crate::apply::{instance_key, node_key};
 use crate::command::Rejected;
 use crate::state::ClusterState;
 use std::collections::BTreeMap;
 use vocabulary::words::*;
 
 impl ClusterState {
-    /// The member inside the instance that the node carries.
+    /// The member on the node's own system, or inside the instance that it carries.
     pub fn member_on(&self, node: &NodeId) -> Option<MemberId> {
-        self.instance_on(node)?.instance.member
+        self.nodes.get(node)?.node.member.or_else(|| self.instance_on(node)?.instance.member)
     }
 
-    /// The node of each member that runs inside an instance. Looks at every instance.
+    /// The node of each member that runs on one. Looks at every node and instance.
     pub fn member_nodes(&self) -> BTreeMap<MemberId, &NodeId> {
-        self.instances.values().filter_map(|record| Some((record.instance.member?, &record.node))).collect()
+        let inside =
+            self.instances.values().filter_map(|record| Some((record.instance.member?, &record.node)));
+        inside
+            .chain(self.nodes.iter().filter_map(|(name, record)| Some((record.node.member?, name))))
+            .collect()
     }
 
     /// Looks at all instances, because a provider may have become a boot service.
     pub(crate) fn check_members(&self) -> Result<(), Rejected> {
+        let mut nodes = BTreeMap::new();
+        for (name, record) in &self.nodes {
+            let Some(member) = record.node.member else { continue };
+            let why = match (nodes.insert(member, name), self.instance_on(name).map(|it| &it.instance)) {
+                (Some(other), _) => format!(
+                    "member {} already runs on {other}; remove `member` from one of the two",
+                    member.0
+                ),
+                (None, Some(instance)) if instance.replaces_system() => format!(
+                    "{} brings a system or a member of its own, so member {} could not stay; remove `member`",
+                    instance.name, member.0
+                ),
+                (None, _) if record.node.standby.is_some() => {
+                    "a `standby` image has no member; remove `member` or `standby`".to_owned()
+                }
+                (None, _) => continue,
+            };
+            return Err(Rejected::BadValue { what: node_key(name), why });
+        }
         let mut homes = BTreeMap::new();
         for (name, record) in &self.instances {
             let Some(member) = record.instance.member else { continue };
             let bad = |why| Err(Rejected::BadValue { what: instance_key(name), why });
+            if let Some(node) = nodes.get(&member) {
+                return bad(format!(
+                    "member {} already runs on {node}; remove `member` from one of the two",
+                    member.0
+                ));
+            }
             if let Some(other) = homes.insert(member, name) {
                 return bad(format!(
                     "member {} already runs inside {other}; remove `member` from one of the two",
@@ -60,6 +89,6 @@ mod tests {
         let text =
             "node = [{ name = \"n1\" }]\ninstance = [{ name = \"a\", node = \"n1\", member = [1, 2] }]";
         let told = described(text).unwrap_err();
-        assert!(told.contains("two members in one instance would fail together"), "{told}");
+        assert!(told.contains("two members in one instance or node would fail together"), "{told}");
     }
 }

@@ -112,14 +112,16 @@ pub(crate) fn is_settled(record: &NodeRecord, memory: &Memory, now: Mono) -> boo
     }
     record.verdict == Verdict::Healthy
         && is_heard
+        && !record.has_silent_holder()
         && memory.fresh_reports(now).all(|report| report.doubt.is_some() || hears(report))
         && !memory.gray_since.contains_key(node)
 }
 
-/// Judges one node that is expected to be alive. `inside`: the member that runs on it.
+/// Judges one node that is expected to be alive. `inside`: the member that runs on it. `expected`: in any other epoch it is degraded.
 pub(crate) fn judge(
     record: &NodeRecord,
     inside: Option<MemberId>,
+    expected: Option<Epoch>,
     rules: &Detection,
     memory: &Memory,
     now: Mono,
@@ -167,6 +169,10 @@ pub(crate) fn judge(
         // Written before the node began to live as it does now, or too soon after.
         if meaning == Meaning::Dead && *at < counts_from {
             meaning = Meaning::Unclear;
+        }
+        if matches!(sight, Sight::Alive { epoch, .. } if expected.is_some_and(|expected| expected != *epoch))
+        {
+            meaning = Meaning::Limps;
         }
         match meaning {
             Meaning::Dead => {

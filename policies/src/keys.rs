@@ -297,6 +297,19 @@ pub const KEYS: &[Key] = &[
         Kind::Word,
         "provider for new copies of disks; unset: the only one of kind `iscsi` or `openstack`",
     ),
+    key(
+        "services.restarts_max",
+        Kind::Count,
+        "restarts of a failed service in place before it is alerted; unset: `3`",
+    ),
+    key("services.restarts_within", Kind::Time, "period in which those restarts count; unset: `10m`"),
+    key("services.start_max", Kind::Time, "time until a starting service must answer; unset: `1h`"),
+    key("services.move", Kind::Truth, "move a service once if restarts do not help; unset: `false`"),
+    key(
+        "services.power_on",
+        Kind::Truth,
+        "after a power cut, power on the nodes that ran before, and wait `takeover.start_deadline` for each; unset: `false`",
+    ),
 ];
 
 pub(crate) fn find(name: &str) -> Option<&'static Key> {

@@ -4,7 +4,7 @@
 //! them could not read, and a rule of `apply` changes only behind `state.level` (`docs/upgrading.md`).
 //! What it never does: lower the level.
 
-use crate::command::{Command, Documents, Hand, Owner, Rejected, Step};
+use crate::command::{Command, Documents, Hand, Owner, Rejected, Request, Step};
 use crate::policy::Policy;
 use crate::revise::POLICIES_MAX;
 use crate::state::{ClusterState, Order, PolicyRecord};
@@ -18,16 +18,15 @@ impl Command {
     /// The lowest level at which this may be proposed.
     pub fn needs(&self) -> Level {
         match self {
-            Command::Describe(documents) => {
-                documents.policies.iter().map(|it| it.policy.needs()).fold(documents.needs(), Level::max)
-            }
+            Command::Describe(documents) => documents.needs(),
             Command::Forced { order, .. } => order.needs(),
             Command::Lead { step, .. } => step.needs(),
             Command::SetPolicy { policy, .. } => policy.needs(),
+            Command::Move { .. } | Command::Withdraw { request: Request::Move(_), .. } => Level::SERVICES,
+            Command::Piece { documents, .. } => documents.needs().max(Level::PROOFS),
             Command::ByHand { hand: Hand::ShutDown, .. }
             | Command::Drill { .. }
             | Command::Pause { .. }
-            | Command::Piece { .. }
             | Command::Withdraw { .. }
             | Command::Distrust { .. }
             | Command::Adopt { .. }
@@ -61,7 +60,9 @@ impl Policy {
     fn needs(&self) -> Level {
         let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
         let is_scheduled = drills || self.backups.every.is_some();
-        if is_scheduled || !self.disks.is_unset() || self.detection.suspect_after < GAP_MIN {
+        if !self.services.is_default() {
+            Level::SERVICES
+        } else if is_scheduled || !self.disks.is_unset() || self.detection.suspect_after < GAP_MIN {
             Level::PROOFS
         } else {
             Level::FIRST
@@ -72,8 +73,11 @@ impl Policy {
 impl Step {
     fn needs(&self) -> Level {
         match self {
+            Step::Fail { .. } | Step::Holder { .. } | Step::HolderSilent { .. } | Step::HttpProbed { .. } => {
+                Level::SERVICES
+            }
+            Step::Batch(steps) => steps.iter().map(Step::needs).fold(Level::PROOFS, Level::max),
             Step::Resolve { outcome: Outcome::Done(Seen::Asked(_)), .. }
-            | Step::Batch(_)
             | Step::Operate { .. }
             | Step::Started { .. }
             | Step::Wired { .. }
@@ -111,11 +115,17 @@ impl Documents {
         let trusts =
             |it: &Provider| matches!(&it.kind, ProviderKind::Openstack { trust, .. } if !trust.is_empty());
         let has_new_keys = self.instances.iter().any(|it| it.member.is_some() || it.disk.is_some());
-        if has_agents || has_new_keys || self.providers.iter().any(trusts) {
+        let has_services = self.instances.iter().any(|it| it.is_held() || it.check.is_some())
+            || self.nodes.iter().any(|it| it.member.is_some() || !it.links.is_empty())
+            || self.providers.iter().any(|it| it.kind.shared_volumes().is_some());
+        let level = if has_services {
+            Level::SERVICES
+        } else if has_agents || has_new_keys || self.providers.iter().any(trusts) {
             Level::PROOFS
         } else {
             Level::FIRST
-        }
+        };
+        self.policies.iter().map(|it| it.policy.needs()).fold(level, Level::max)
     }
 }
 

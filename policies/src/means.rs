@@ -51,6 +51,9 @@ impl ClusterState {
             Some(_) | None => Ok(Means::Power(self.fence_level(&record.node, level))),
         };
         match action {
+            Action::StopService { .. } | Action::StartService { .. } => {
+                Err(Refusal::NotConfigured(format!("only a holder can {action}")))
+            }
             Action::Diagnose { .. } => Ok(Means::Power(self.fence_level(&record.node, 0))),
             Action::PowerOff { level, .. } => switch(*level),
             Action::ShutDown { .. } | Action::PowerOn { .. } | Action::Interrupt { .. } => switch(0),

@@ -58,6 +58,8 @@ pub(crate) struct Presence {
     pub(crate) power: LastPower,
     /// Some member hears it wait as a hot spare. One is enough: if it is wrong, the spare is started cold.
     pub(crate) waits_hot: bool,
+    /// Some member hears it.
+    pub(crate) is_heard: bool,
     /// Why its fence device could not start it.
     pub(crate) fence_fault: Option<FenceFault>,
     pub(crate) boot_risk: Option<Risk>,
@@ -91,6 +93,8 @@ pub(crate) struct Memory {
     pub(crate) jury: Vec<(MemberId, bool)>,
     /// The newest answer of each BMC.
     pub(crate) powers: BTreeMap<NodeId, PowerReading>,
+    /// The nodes that last read off under this leadership.
+    pub(crate) off: BTreeSet<NodeId>,
     /// The moment of the last pass, from which [`Memory::power`] counts the age of a reading.
     pub(crate) judged_at: Mono,
     /// When each node was last found to be alive: judged healthy, or seen to have taken over.
@@ -203,6 +207,7 @@ impl Memory {
             report.sights.retain(|node, _| keep(node));
         }
         self.powers.retain(|node, _| keep(node));
+        self.off.retain(&keep);
         self.unjudged.retain(&keep);
         self.failed_since.retain(|node, _| keep(node));
         self.gray_since.retain(|node, _| keep(node));
@@ -245,6 +250,10 @@ impl Memory {
         }
         let asked = Mono(now.0.saturating_sub(took.0));
         if self.powers.get(&node).is_none_or(|known| known.asked <= asked) {
+            match power {
+                Some(Power::Off) => self.off.insert(node.clone()),
+                Some(Power::On) | None => self.off.remove(&node),
+            };
             self.powers.insert(node, PowerReading { power, asked, came: now });
         }
     }
@@ -269,7 +278,13 @@ impl Memory {
         let power = self.powers.get(node).map_or(LastPower::NeverAsked, |last| LastPower::of(last.power));
         let waits_hot = self.fresh_sights(node, now).any(Sight::waits_hot);
         let boot_risk = Risk::of_boot(self.fences.levels(node));
-        Presence { power, waits_hot, boot_risk, fence_fault: start_blocker(self.fences.levels(node)) }
+        Presence {
+            power,
+            waits_hot,
+            is_heard: self.is_heard(node, now),
+            boot_risk,
+            fence_fault: start_blocker(self.fences.levels(node)),
+        }
     }
 
     /// True if some member's fresh report says that the node is alive.
@@ -358,6 +373,8 @@ impl Memory {
 pub(crate) fn effect_max(action: &Action, policy: &Policy) -> Millis {
     match action {
         Action::Diagnose { .. } | Action::Snapshot { .. } => Millis(0),
+        // A holder ignores an order that a newer one has overtaken, and one that has not heard the newer one is fenced.
+        Action::StopService { .. } | Action::StartService { .. } => Millis(0),
         Action::ShutDown { .. }
         | Action::PowerOff { .. }
         | Action::PowerOn { .. }

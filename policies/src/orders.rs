@@ -51,7 +51,7 @@ impl ClusterState {
                 let fence = plan.intents.first().map_or(LogIndex(id.0), |intent| intent.token);
                 return Err(Rejected::PointOfNoReturn { plan: id, fence });
             }
-            Phase::Done | Phase::Replaced | Phase::Cancelled => {
+            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed => {
                 return Err(Rejected::WrongPhase { plan: id, phase: plan.phase });
             }
         }
@@ -168,6 +168,9 @@ impl ClusterState {
                         Some(Evacuation { shutdown: Some(*shutdown), ..Evacuation::new(order(reason)) });
                 }
             }
+            Command::Move { instance, to, reason } => {
+                self.order_move(story, instance, to.as_ref(), order(reason))?;
+            }
             Command::Fence { node, reason } => {
                 self.no_plan_about(node)?;
                 self.node_mut(node)?.fence_order = Some(order(reason));
@@ -181,9 +184,12 @@ impl ClusterState {
             Command::ConfirmOff { node, reason } => {
                 let is_open = |plan: &&Plan| match plan.phase {
                     Phase::Reserved | Phase::Stopping | Phase::Fencing => plan.decision.from == *node,
-                    Phase::Moving | Phase::Starting | Phase::Done | Phase::Replaced | Phase::Cancelled => {
-                        false
-                    }
+                    Phase::Moving
+                    | Phase::Starting
+                    | Phase::Done
+                    | Phase::Replaced
+                    | Phase::Cancelled
+                    | Phase::Failed => false,
                 };
                 if self.running().find(is_open).is_none() {
                     return Err(wrong_state(self.node(node)?, "being fenced"));
@@ -208,6 +214,7 @@ impl ClusterState {
                     _ if is_behind && matches!(record.withheld, Some(Waiting::DiskBehind { .. })) => {
                         record.approved = Some(order(reason));
                     }
+                    _ if record.has_failed_service() => record.approved = Some(order(reason)),
                     Verdict::Failed(_) => record.approved = Some(order(reason)),
                     Verdict::Unknown | Verdict::Healthy | Verdict::Gray => {
                         let (found, wanted) =
@@ -277,6 +284,42 @@ impl ClusterState {
         Ok(())
     }
 
+    fn order_move(
+        &mut self,
+        story: &mut Story,
+        name: &InstanceId,
+        to: Option<&NodeId>,
+        order: Order,
+    ) -> Result<(), Rejected> {
+        let record = self.instances.get(name).ok_or_else(|| not_there("instance", name))?;
+        let node = record.node.clone();
+        self.no_plan_about(&node)?;
+        if let Some(Evacuation { order: Order { by, reason, .. }, .. }) = &record.evacuate {
+            let why = format!("an order by {by} to move it is pending ({reason}); see `hactl order list`");
+            return Err(Rejected::InUse { what: instance_key(name), why });
+        }
+        if let Some(target) =
+            to.map(|to| self.node(to)).transpose()?.filter(|it| it.state != NodeState::Spare)
+        {
+            return Err(wrong_state(target, "a free spare; see `hactl spare list`"));
+        }
+        let shutdown = self.policies.get(&record.policy).map(|it| it.policy.takeover.shutdown_deadline);
+        let Order { by, reason, .. } = &order;
+        let target = to.map(|to| format!(" to {to}")).unwrap_or_default();
+        story.tell(
+            &[instance_key(name), node_key(&node)],
+            "move_requested",
+            json!({ "by": by, "instance": name, "node": node, "to": to, "reason": reason }),
+            format!("{by} requested a move of {name} from {node}{target}: {reason}"),
+        );
+        self.node_mut(&node)?.withheld = None;
+        if let Some(record) = self.instances.get_mut(name) {
+            let destination = Some(to.cloned().map_or(Destination::AnySpare, Destination::Spare));
+            record.evacuate = Some(Evacuation { shutdown, destination, ..Evacuation::new(order) });
+        }
+        Ok(())
+    }
+
     fn pause(
         &mut self,
         story: &mut Story,
@@ -322,8 +365,9 @@ impl ClusterState {
 
     /// A drain that waits (for a spare, say) ends with the cordon that came with it.
     fn withdraw_drain(&mut self, story: &mut Story, node: &NodeId) {
-        let drains = |order: &Evacuation| order.shutdown.is_some();
-        let carried = self.instance_on(node).filter(|record| record.evacuate.as_ref().is_some_and(drains));
+        let carried = self
+            .instance_on(node)
+            .filter(|record| record.evacuate.as_ref().is_some_and(Evacuation::is_drain));
         let Some(name) = carried.map(|record| record.instance.name.clone()) else { return };
         if self.plan_of_instance(&name).is_some() {
             return;

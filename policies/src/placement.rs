@@ -3,7 +3,7 @@
 use crate::concession::{Concession, given_up};
 use crate::ladder::Rung;
 use crate::memory::{LastPower, Presence};
-use crate::plan::{Start, Verdict};
+use crate::plan::{Start, Verdict, is_shared};
 use crate::policy::Spares;
 use crate::readiness::{Trouble, ports_out, taken};
 use crate::risk::{Risk, safest};
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use vocabulary::plural::counted;
 use vocabulary::words::*;
 use vocabulary::{
-    Capabilities, Finding, Instance, MacRule, Network, Power, Provider, ProviderKind, SwitchPort,
+    Capabilities, Finding, Instance, MacRule, Network, Power, Prepared, Provider, ProviderKind, SwitchPort,
 };
 
 /// Spares beside the chosen one that a decision names. Bounds its entry in the log.
@@ -60,6 +60,18 @@ pub(crate) struct Candidate<'a> {
     now: Wall,
 }
 
+impl Candidate<'_> {
+    /// True if it runs its own system, with a holder.
+    fn is_warm(&self) -> bool {
+        self.presence.is_heard && self.record.holder.is_some()
+    }
+
+    /// What its holder has found out about the instance.
+    fn prepared(&self, instance: &Instance) -> Option<&Prepared> {
+        self.record.holder.as_ref()?.status.prepared.get(&instance.name)
+    }
+}
+
 /// What is to be placed.
 #[derive(Clone, Copy)]
 pub(crate) struct Wish<'a> {
@@ -71,7 +83,7 @@ pub(crate) struct Wish<'a> {
     pub(crate) kexecs: bool,
 }
 
-/// All spares, whether they fit or not: the hot ones first, then by name.
+/// All spares, whether they fit or not: the hot and warm ones first, then by name.
 pub(crate) fn candidates<'a>(
     state: &'a ClusterState,
     presence: impl Fn(&NodeId) -> Presence,
@@ -90,7 +102,7 @@ pub(crate) fn candidates<'a>(
         now,
     };
     let mut candidates: Vec<Candidate> = state.nodes.spares().map(candidate).collect();
-    candidates.sort_by_key(|spare| !spare.presence.waits_hot);
+    candidates.sort_by_key(|spare| !spare.presence.waits_hot && !spare.is_warm());
     candidates
 }
 
@@ -98,7 +110,7 @@ pub(crate) fn candidates<'a>(
 type Need = fn(&Instance, &Spares, &Candidate) -> Option<String>;
 
 /// Every need, in the order in which a misfit is reported.
-const NEEDS: [Need; 19] = [
+const NEEDS: [Need; 21] = [
     cordoned,
     maintenance,
     not_ordered,
@@ -107,6 +119,8 @@ const NEEDS: [Need; 19] = [
     strikes,
     fenceable,
     is_off,
+    holder,
+    keeps_member,
     ports,
     keeps_mac,
     ports_work,
@@ -164,8 +178,29 @@ fn fenceable(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
 /// spare is told to start the instance, and a cloud deploys it on one that is on.
 fn is_off(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
     let Presence { power, waits_hot, .. } = spare.presence;
-    (power == LastPower::Read(Power::On) && !waits_hot && !deploys(instance, spare))
+    (power == LastPower::Read(Power::On) && !waits_hot && !deploys(instance, spare) && !instance.is_held())
         .then(|| "already powered on, so it would not boot the instance".to_owned())
+}
+
+fn holder(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
+    let record = Some(spare.record).filter(|_| instance.is_held())?;
+    let obstacles = [
+        (record.node.standby.is_some(), "it boots a `standby` image, not a system of its own"),
+        (
+            record.holder.is_none(),
+            "no holder has reported from it; power it on, and set it up with `ha-agent join`",
+        ),
+        (record.has_silent_holder(), "its holder is silent; see `systemctl status ha-agent-hold` there"),
+        (record.verdict == Verdict::Gray, "degraded"),
+        (record.leftovers.is_some(), "it has not released its last instance"),
+    ];
+    let lacks = || spare.prepared(instance).filter(|it| !it.lacks.is_empty()).map(|it| it.lacks.join("; "));
+    obstacles.into_iter().find_map(|(holds, why)| holds.then(|| why.to_owned())).or_else(lacks)
+}
+
+fn keeps_member(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
+    let member = spare.record.node.member.filter(|_| instance.replaces_system())?;
+    Some(format!("member {} runs on its own system, which the instance would replace", member.0))
 }
 
 fn ports(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
@@ -230,7 +265,8 @@ fn is_free(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
 fn initiator(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
     let node = &spare.record.node;
     let cloud = instance.boot_on(node).filter(|_| deploys(instance, spare)).map(|boot| &boot.provider);
-    let providers = instance.all_volumes().map(|volume| &volume.provider).chain(cloud);
+    let volumes = instance.all_volumes().filter(|volume| !is_shared(spare.providers, volume));
+    let providers = volumes.map(|volume| &volume.provider).chain(cloud);
     let strangers = providers.map(|name| spare.providers.get(name));
     let mut strangers = strangers.filter(|provider| match provider {
         Some(provider) => node.known_to(provider).is_none(),
@@ -332,6 +368,21 @@ pub(crate) fn choose(
     safest(choices, |choice| choice.risk).ok_or(missing)
 }
 
+/// Takes the spare that an operator has named, if it fits.
+///
+/// # Errors
+/// What it misses.
+pub(crate) fn choose_named(
+    state: &ClusterState,
+    candidates: &[Candidate],
+    wish: &Wish,
+    name: &NodeId,
+) -> Result<Choice, Vec<(NodeId, String)>> {
+    let named = candidates.iter().find(|spare| spare.record.node.name == *name);
+    let named = named.ok_or_else(|| vec![(name.clone(), "it is not a free spare".to_owned())])?;
+    choose(state, std::slice::from_ref(named), wish)
+}
+
 /// Chooses a spare by exactly these wishes.
 fn choose_by(
     state: &ClusterState,
@@ -396,13 +447,15 @@ pub(crate) struct Preference<'a> {
     shared: usize,
     /// The quickest first. A hot one is known to work as well.
     start: Start,
+    /// Should it fail too, the cluster would lose a vote with it.
+    has_member: bool,
     pub(crate) node: &'a NodeId,
 }
 
 impl Preference<'_> {
     /// True if none that comes later is better, where hot ones come first.
     pub(crate) fn is_best(&self) -> bool {
-        self.risk.is_none() && self.shared == 0 && self.start <= Start::PowerOn
+        self.risk.is_none() && self.shared == 0 && !self.has_member && self.start <= Start::PowerOn
     }
 }
 
@@ -410,18 +463,26 @@ pub(crate) fn preference<'a>(wish: &Wish, spare: &Candidate<'a>) -> Preference<'
     let (from, node) = (&wish.from.node, &spare.record.node);
     let shared = from.domains.iter().filter(|(kind, name)| node.domains.get(*kind) == Some(*name));
     let start = match (spare.presence.waits_hot, wish.kexecs) {
+        _ if wish.instance.is_held() && spare.is_warm() => Start::Warm,
         _ if deploys(wish.instance, spare) => Start::Deploy,
         (true, true) => Start::Kexec,
         (true, false) => Start::PowerCycle,
         (false, _) => Start::PowerOn,
     };
-    let risk = Risk::of(spare.record, spare.presence.boot_risk, start);
-    Preference { risk, shared: shared.count(), start, node: &node.name }
+    let is_unchecked = wish.instance.is_held() && spare.prepared(wish.instance).is_none();
+    let risk =
+        Risk::of(spare.record, spare.presence.boot_risk, start).max(is_unchecked.then_some(Risk::Unchecked));
+    Preference { risk, shared: shared.count(), start, has_member: node.member.is_some(), node: &node.name }
 }
 
 #[cfg(test)]
-pub(crate) const UNSEEN: Presence =
-    Presence { fence_fault: None, boot_risk: None, power: LastPower::NeverAsked, waits_hot: false };
+pub(crate) const UNSEEN: Presence = Presence {
+    fence_fault: None,
+    boot_risk: None,
+    power: LastPower::NeverAsked,
+    waits_hot: false,
+    is_heard: false,
+};
 
 #[cfg(test)]
 mod tests {

@@ -9,7 +9,8 @@ use std::fmt;
 use vocabulary::plural::counted;
 use vocabulary::words::*;
 use vocabulary::{
-    Action, Doubt, Instance, Node, Outcome, Power, Refusal, Seen, SelfDoubt, Sight, SnapshotName,
+    Action, Doubt, Instance, Milestone, Node, Outcome, Power, Provider, Refusal, Seen, SelfDoubt, Sight,
+    SnapshotName, Volume,
 };
 
 /// The cluster's belief about a node. What we did about it is [`crate::NodeState`].
@@ -60,6 +61,8 @@ pub enum Cause {
     Ordered,
     /// It did not start in time when it took over.
     DidNotStart,
+    /// The node is healthy, but restarts did not help its service.
+    ServiceFailed,
 }
 
 impl fmt::Display for Cause {
@@ -71,6 +74,7 @@ impl fmt::Display for Cause {
             Cause::GrayTooLong => "reachable, but degraded for longer than detection.gray_after",
             Cause::Ordered => "requested by an operator",
             Cause::DidNotStart => "it did not start in time",
+            Cause::ServiceFailed => "its service has failed",
         })
     }
 }
@@ -191,6 +195,8 @@ pub struct Older {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Start {
+    /// It runs its own system, and its holder is told.
+    Warm,
     /// It waits hot, and its agent starts the instance's kernel; if that takes too long, as with `PowerCycle`.
     Kexec,
     /// It is off, and is switched on.
@@ -228,12 +234,39 @@ pub struct Plan {
     /// Why later steps were allowed.
     pub proof: Option<FenceProof>,
     pub entered: Vec<(Phase, Wall)>,
+    /// How far the spare's holder has come, and when that was recorded. The check may pass after the plan is done.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub milestones: Vec<(Milestone, Wall)>,
 }
 
 impl Plan {
     /// The node that it fences, and its spare.
     pub fn nodes(&self) -> impl Iterator<Item = &NodeId> {
         std::iter::once(&self.decision.from).chain(self.decision.other_node())
+    }
+
+    /// The step that tells the old node's holder to release the instance.
+    pub fn service_stop(&self) -> Option<&Intent> {
+        self.intents.first().filter(|intent| matches!(intent.action, Action::StopService { .. }))
+    }
+
+    /// The step that tells the spare's holder to take it.
+    pub fn service_start(&self) -> Option<&Intent> {
+        self.intents.iter().rfind(|intent| matches!(intent.action, Action::StartService { .. }))
+    }
+
+    /// True if the old node needs no power-off (R3): its holder has reported the release, and no isolation has ended unproven.
+    pub fn is_released(&self) -> bool {
+        self.service_stop().is_some_and(Intent::is_done) && !self.intents.iter().any(Intent::is_unproven)
+    }
+
+    pub fn reached(&self) -> Option<Milestone> {
+        self.milestones.last().map(|(milestone, _)| *milestone)
+    }
+
+    /// True once the spare is known to run, so that its silence means something.
+    pub(crate) fn has_live_spare(&self) -> bool {
+        self.phase >= Phase::Moving && (self.decision.start == Start::Warm || !self.milestones.is_empty())
     }
 
     /// True while its spare is being switched off to be switched on again.
@@ -287,7 +320,7 @@ impl Plan {
 pub enum Phase {
     /// The spare is reserved; nothing was done yet. The only phase that can be cancelled (R6).
     Reserved,
-    /// The system of the old node was asked to shut down.
+    /// The old node was asked to shut down, or its holder to stop the service.
     Stopping,
     /// The old node is being cut off.
     Fencing,
@@ -301,6 +334,8 @@ pub enum Phase {
     Replaced,
     /// Called off before anything was done.
     Cancelled,
+    /// The spare has the instance, but its service did not start.
+    Failed,
 }
 
 impl Phase {
@@ -308,7 +343,7 @@ impl Phase {
     pub fn is_over(self) -> bool {
         match self {
             Phase::Reserved | Phase::Stopping | Phase::Fencing | Phase::Moving | Phase::Starting => false,
-            Phase::Done | Phase::Replaced | Phase::Cancelled => true,
+            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed => true,
         }
     }
 }
@@ -324,6 +359,7 @@ impl fmt::Display for Phase {
             Phase::Done => "done",
             Phase::Replaced => "replaced",
             Phase::Cancelled => "cancelled",
+            Phase::Failed => "failed",
         })
     }
 }
@@ -395,6 +431,8 @@ pub enum Accepted {
     PowerAlone,
     /// An operator vouched that the node is off; volumes revoked, ports closed.
     OperatorAndIsolation { by: String, reason: String },
+    /// The node's holder reported that it has nothing of the instance; volumes revoked, ports closed. The node stays on.
+    Released,
 }
 
 /// The record that the old node can touch neither network nor volumes. Only [`prove`] makes one.
@@ -406,6 +444,9 @@ pub struct FenceProof {
     /// Isolations that were asked for and prove nothing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     unproven: Vec<LogIndex>,
+    /// Shared volumes and addresses that only the lack of power keeps from the node.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    unrevoked: Vec<String>,
 }
 
 impl FenceProof {
@@ -415,7 +456,7 @@ impl FenceProof {
     }
     /// True if the node might reach a volume or network again as soon as it has power.
     pub fn holds_only_while_off(&self) -> bool {
-        !self.unproven.is_empty()
+        !self.unproven.is_empty() || !self.unrevoked.is_empty()
     }
     /// The intents whose outcomes it rests on.
     pub fn rests_on(&self) -> impl Iterator<Item = LogIndex> {
@@ -436,7 +477,14 @@ impl fmt::Display for FenceProof {
             Accepted::OperatorAndIsolation { by, reason } => {
                 write!(f, "{by} confirmed that it is off ({reason}), {isolated} verified")
             }
+            Accepted::Released if self.isolation.is_empty() => {
+                write!(f, "its holder has released everything")
+            }
+            Accepted::Released => write!(f, "its holder has released everything, {isolated} verified"),
         }?;
+        if !self.unrevoked.is_empty() {
+            write!(f, "; it stays off because nothing else keeps it from {}", self.unrevoked.join(", "))?;
+        }
         match self.unproven.len() {
             0 => Ok(()),
             unproven => {
@@ -446,9 +494,30 @@ impl fmt::Display for FenceProof {
     }
 }
 
+pub type Providers = BTreeMap<ProviderId, Provider>;
+
+/// True if every node can reach the volume, so that it is neither revoked nor attached.
+pub(crate) fn is_shared(providers: &Providers, volume: &Volume) -> bool {
+    providers.get(&volume.provider).is_some_and(|provider| provider.kind.shared_volumes().is_some())
+}
+
+/// What no isolation takes from the instance's node: shared volumes, and addresses that lie behind none of its networks' ports.
+pub fn unrevocable(providers: &Providers, instance: &Instance) -> Vec<String> {
+    let vlans = || instance.networks.iter().filter_map(|network| network.vlans());
+    let is_behind_port = |vlan: Option<u16>| match vlan {
+        Some(vlan) => vlans().any(|it| it.tagged.contains(&vlan)),
+        None => !instance.networks.is_empty(),
+    };
+    let volumes = instance.volumes.iter().filter(|volume| is_shared(providers, volume));
+    let addresses = instance.addresses.iter().filter(|address| !is_behind_port(address.vlan));
+    let volumes = volumes.map(|it| format!("volume {}", it.volume));
+    volumes.chain(addresses.map(|it| format!("address {}", it.address.ip))).collect()
+}
+
 /// What cuts `node` off from everything that `instance` owns, power aside.
-pub fn isolation(node: &Node, instance: Option<&Instance>) -> Vec<Action> {
-    let volumes = instance.into_iter().flat_map(Instance::all_volumes).map(|volume| Action::Revoke {
+pub fn isolation(providers: &Providers, node: &Node, instance: Option<&Instance>) -> Vec<Action> {
+    let volumes = instance.into_iter().flat_map(Instance::all_volumes);
+    let volumes = volumes.filter(|volume| !is_shared(providers, volume)).map(|volume| Action::Revoke {
         node: node.name.clone(),
         provider: volume.provider.clone(),
         volume: volume.volume.clone(),
@@ -468,6 +537,7 @@ pub fn isolation(node: &Node, instance: Option<&Instance>) -> Vec<Action> {
 /// # Errors
 /// What is missing.
 pub fn prove(
+    providers: &Providers,
     plan: &Plan,
     node: &Node,
     instance: Option<&Instance>,
@@ -477,7 +547,7 @@ pub fn prove(
 ) -> Result<FenceProof, Waiting> {
     let done = |action: &Action| plan.intents.iter().rev().find(|i| i.action == *action && i.is_done());
     let power = plan.powered_off().map(|intent| intent.token);
-    let wanted = isolation(node, instance);
+    let wanted = isolation(providers, node, instance);
     let missing: Vec<String> = wanted.iter().filter(|a| done(a).is_none()).map(Action::to_string).collect();
     if !missing.is_empty() {
         return Err(Waiting::IsolationMissing { missing });
@@ -485,9 +555,26 @@ pub fn prove(
     let ends = || wanted.iter().filter_map(done);
     let isolation: Vec<LogIndex> = ends().filter(|i| !i.is_unproven()).map(|i| i.token).collect();
     let unproven: Vec<LogIndex> = ends().filter(|i| i.is_unproven()).map(|i| i.token).collect();
-    let isolated = !wanted.is_empty() || policy.fencing.power_alone || instance.is_none();
+    if plan.is_released() {
+        return Ok(FenceProof {
+            accepted: Accepted::Released,
+            power,
+            isolation,
+            unproven,
+            unrevoked: vec![],
+        });
+    }
+    let unrevoked = instance.map_or(vec![], |instance| unrevocable(providers, instance));
+    // Whoever describes shared volumes or a holder has chosen power as the fence.
+    let isolated = !wanted.is_empty()
+        || !unrevoked.is_empty()
+        || policy.fencing.power_alone
+        || instance.is_none_or(Instance::is_held);
     // Where nothing is isolated, or not all of it provably, no time makes it a proof.
-    let is_whole = !isolation.is_empty() && unproven.is_empty() && plan.decision.rollback.is_none();
+    let is_whole = !isolation.is_empty()
+        && unproven.is_empty()
+        && unrevoked.is_empty()
+        && plan.decision.rollback.is_none();
     let isolation_alone = if is_whole { policy.fencing.isolation_alone } else { After::Never };
     let accepted = match (power, vouched, isolation_alone) {
         (Some(_), _, _) | (None, Some(_), _) if !isolated => {
@@ -513,5 +600,5 @@ pub fn prove(
             });
         }
     };
-    Ok(FenceProof { accepted, power, isolation, unproven })
+    Ok(FenceProof { accepted, power, isolation, unproven, unrevoked })
 }

@@ -8,17 +8,19 @@ mod drill;
 mod evidence;
 mod members;
 mod ordered;
+mod power_on;
+mod service;
 mod start;
 
 use crate::brake::{Standing, at_a_time};
 use crate::command::{Command, Owner, Step};
 use crate::concession::given_up;
 use crate::memory::Memory;
-use crate::placement::{Candidate, Choice, Wish, candidates, choose};
+use crate::placement::{Candidate, Choice, Wish, candidates, choose, choose_named};
 use crate::plan::*;
 use crate::policy::{Acting, After, Mode, Policy};
 use crate::sights::Sights;
-use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use crate::state::{ClusterState, Destination, InstanceRecord, NodeRecord, NodeState};
 use crate::steps::contradicts;
 use crate::steps::failover::{GIVE, ISOLATE, POWER_OFF, RESTORE, Row, SHUT_DOWN};
 use crate::waiting::{Subject, Waiting};
@@ -102,6 +104,7 @@ fn plan_for(desk: &Desk, nodes: &[&NodeRecord], instances: &[&InstanceRecord]) -
     for record in instances {
         desk.instance(record, &mut wishes);
     }
+    desk.power_on(&mut wishes);
     desk.drills(nodes, &mut wishes);
     wishes.begin_before_handing_over();
     wishes
@@ -177,7 +180,8 @@ impl<'a> Desk<'a> {
             return wishes.wait(Subject::Instance(name.clone()), Waiting::PlanRunning { plan: plan.id });
         }
         let Some(from) = self.state.nodes.get(node) else { return };
-        let Some(cause) = must_move(record, from) else { return };
+        let failed = || self.moves_failed_service(record, from).then_some(Cause::ServiceFailed);
+        let Some(cause) = must_move(record, from).or_else(failed) else { return };
         if cause != Cause::Ordered && self.rejudged.contains(node) {
             return;
         }
@@ -214,15 +218,26 @@ impl<'a> Desk<'a> {
         {
             return Err(why);
         }
+        if !matches!(cause, Cause::Ordered | Cause::DidNotStart) && self.is_returning(&record.node) {
+            return Err(Waiting::FirstHeartbeat { node: record.node.clone(), epoch: record.epoch });
+        }
+        if let Some(why) = self.state.held_elsewhere(record) {
+            return Err(why);
+        }
         let rollback = self.state.rollback(record)?;
+        let shutdown = shutdown(record, from, &cause, &policy.policy);
         gates.extend(rollback.as_ref().map(|it| Gate { name: "data".to_owned(), found: it.to_string() }));
         let kexecs = self.state.kexecs(instance, &policy.policy);
         let wish = Wish { instance, spares: &policy.policy.spares, from, kexecs };
-        let Choice { spare, start, gives_up, runners_up, risk } = match self.state.stays(record) {
-            true => Choice::in_place(from),
-            false => choose(self.state, self.candidates(), &wish)
-                .map_err(|missing| Waiting::NoFittingSpare { missing })?,
+        // Once the node has failed, any spare is better than none.
+        let destination = record.evacuate.as_ref().and_then(|order| order.destination.as_ref());
+        let choice = match destination.filter(|_| shutdown.is_some()) {
+            _ if self.state.stays(record) => Ok(Choice::in_place(from)),
+            Some(Destination::Spare(to)) => choose_named(self.state, self.candidates(), &wish, to),
+            Some(Destination::AnySpare) | None => choose(self.state, self.candidates(), &wish),
         };
+        let Choice { spare, start, gives_up, runners_up, risk } =
+            choice.map_err(|missing| Waiting::NoFittingSpare { missing })?;
         if !gives_up.is_empty() {
             let found = format!("no spare fits without giving up {}", given_up(&gives_up));
             gates.push(Gate { name: "wishes".to_owned(), found });
@@ -232,7 +247,10 @@ impl<'a> Desk<'a> {
         );
         gates.extend(self.leave(&wish, &cause, &policy.policy.acting, &spare)?);
         // Last, so that no leader hands over for a failover that cannot begin.
-        gates.extend(self.may_stop(&from.node.name)?);
+        // A holder's release stops no member.
+        if shutdown.is_none() || !self.state.can_release(record) {
+            gates.extend(self.may_stop(&from.node.name)?);
+        }
         Ok(Decision {
             instance: Some(instance.name.clone()),
             from: from.node.name.clone(),
@@ -241,7 +259,7 @@ impl<'a> Desk<'a> {
             policy: (record.policy.clone(), policy.version),
             gates,
             runners_up,
-            shutdown: shutdown(record, from, &cause),
+            shutdown,
             start,
             rollback,
             cause,
@@ -280,14 +298,19 @@ impl<'a> Desk<'a> {
         let from = &wish.from.node.name;
         let hour = match cause {
             Cause::Ordered | Cause::DidNotStart => return Ok(vec![]),
-            Cause::Silent | Cause::PowerOff | Cause::Gasped | Cause::GrayTooLong => acting.hour(self.wall),
+            Cause::Silent | Cause::PowerOff | Cause::Gasped | Cause::GrayTooLong | Cause::ServiceFailed => {
+                acting.hour(self.wall)
+            }
         };
         let gate = |name: &str, found| Gate { name: name.to_owned(), found };
         let window = hour.told().map(|found| gate("window", found));
         let passed = |found| Ok(window.clone().into_iter().chain([gate("approval", found)]).collect());
         let waits = |why| Err(Waiting::during(why, &hour));
         // Nobody was asked before the hour began in which one has to be.
-        let failed_for = self.memory.failed_for(from, self.now);
+        let failed_for = match wish.from.holder.as_ref().filter(|_| *cause == Cause::ServiceFailed) {
+            Some(holder) => self.wall.since(holder.since),
+            None => self.memory.failed_for(from, self.now),
+        };
         let asked_for = hour.since().map_or(failed_for, |since| since.min(failed_for));
         match (acting.mode_in(&hour), &wish.from.approved, acting.unapproved_after) {
             (Mode::Automatic, ..) => Ok(window.into_iter().collect()),
@@ -309,6 +332,10 @@ impl<'a> Desk<'a> {
         let Some(record) = self.state.policies.get(&plan.decision.policy.0) else { return };
         let (policy, before) = (&record.policy, wishes.commands.len());
         match plan.phase {
+            Phase::Reserved | Phase::Stopping if let Some(action) = self.pending_stop(plan) => {
+                self.stop_service(plan, policy, &action, wishes);
+            }
+            Phase::Stopping | Phase::Fencing if plan.is_released() => self.fence(plan, policy, wishes),
             Phase::Reserved | Phase::Stopping | Phase::Fencing
                 if let Err(why) = self.may_stop(&plan.decision.from) =>
             {
@@ -330,7 +357,7 @@ impl<'a> Desk<'a> {
             }
             Phase::Moving => self.hand_over(plan, policy, wishes),
             Phase::Starting => self.start(plan, policy, wishes),
-            Phase::Done | Phase::Replaced | Phase::Cancelled => {}
+            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed => {}
         }
         // What moves is not stuck, and the reasons of this moment are about to change.
         if wishes.commands.len() == before {
@@ -352,7 +379,9 @@ impl<'a> Desk<'a> {
     fn fence(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) {
         let Some(from) = self.state.nodes.get(&plan.decision.from) else { return };
         // A drain becomes a fence only now.
+        let is_over = plan.is_released() && ISOLATE.ready(self.state, plan).is_empty();
         if plan.phase == Phase::Stopping
+            && !is_over
             && let Err(why) = at_a_time(self.state.fences_in_flight(), &policy.brakes)
         {
             return wishes.wait(Subject::Plan(plan.id), why);
@@ -371,7 +400,7 @@ impl<'a> Desk<'a> {
         let first = plan.intents.iter().find(|intent| !has_power || is_power(intent));
         let tried = first.map_or(Millis(0), |first| self.memory.age(first.token, self.now));
         let vouched = from.confirmed_off.as_ref().map(|order| (order.by.as_str(), order.reason.as_str()));
-        match prove(plan, &from.node, instance, policy, tried, vouched) {
+        match prove(&self.state.providers, plan, &from.node, instance, policy, tried, vouched) {
             Ok(_) => wishes.lead(self.leader, Step::Place { plan: plan.id, tried }),
             Err(why) => {
                 let unproven = plan.intents.iter().filter(|intent| intent.is_unproven());
@@ -502,7 +531,7 @@ impl<'a> Desk<'a> {
             Phase::Stopping => plan.decision.shutdown.unwrap_or_default(),
             Phase::Moving => policy.takeover.step_deadline,
             Phase::Starting => policy.takeover.start_deadline,
-            Phase::Done | Phase::Replaced | Phase::Cancelled => return,
+            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed => return,
         };
         let reasons = wishes.waiting.get(&Subject::Plan(plan.id)).map_or(&[][..], Vec::as_slice);
         let needs_nobody = |why: &Waiting| {
@@ -511,6 +540,8 @@ impl<'a> Desk<'a> {
                 Waiting::InFlight { .. }
                     | Waiting::FirstHeartbeat { .. }
                     | Waiting::StartsCold { .. }
+                    | Waiting::ServiceStopping { .. }
+                    | Waiting::ServiceStarting { trouble: None, .. }
                     | Waiting::CrashDump { .. }
                     | Waiting::HandsOver { .. }
             )
@@ -543,9 +574,13 @@ fn grown(pause: Millis, tries: u64) -> Millis {
     Millis(pause.0.saturating_mul(tries.min(PAUSE_GROWTH_MAX)))
 }
 
-/// How long the old node's system has to shut down, if the order says so and there is any hope that it listens.
-fn shutdown(record: &InstanceRecord, from: &NodeRecord, cause: &Cause) -> Option<Millis> {
-    let ordered = record.evacuate.as_ref().filter(|_| *cause == Cause::Ordered);
+/// How long the old node has to stop cleanly, if the move is planned and there is any hope that it listens.
+fn shutdown(record: &InstanceRecord, from: &NodeRecord, cause: &Cause, policy: &Policy) -> Option<Millis> {
+    let limit = match cause {
+        Cause::Ordered => record.evacuate.as_ref()?.shutdown,
+        Cause::ServiceFailed => Some(policy.takeover.shutdown_deadline),
+        Cause::Silent | Cause::PowerOff | Cause::Gasped | Cause::GrayTooLong | Cause::DidNotStart => None,
+    };
     let listens = match (&from.state, &from.verdict) {
         (NodeState::Active { .. }, Verdict::Unknown | Verdict::Healthy | Verdict::Gray) => true,
         (NodeState::Active { .. }, Verdict::Failed(_)) => false,
@@ -558,7 +593,7 @@ fn shutdown(record: &InstanceRecord, from: &NodeRecord, cause: &Cause) -> Option
             _,
         ) => false,
     };
-    ordered.filter(|_| listens)?.shutdown
+    limit.filter(|_| listens)
 }
 
 /// Why an instance must leave its node, if it must.

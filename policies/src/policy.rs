@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use vocabulary::words::*;
-use vocabulary::{HEARTBEAT_INTERVAL, HEARTBEAT_PATHS_MAX, MacRule};
+use vocabulary::{HEARTBEAT_INTERVAL, HEARTBEAT_PATHS_MAX, MacRule, Supervision};
 
 /// How carefully an instance is protected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +37,9 @@ pub struct Policy {
     /// Whether local disks come back on the spare.
     #[serde(default, skip_serializing_if = "LocalDisks::is_unset")]
     pub disks: LocalDisks,
+    /// What happens when a service fails on a healthy node, and after a power cut.
+    #[serde(default, skip_serializing_if = "Services::is_default")]
+    pub services: Services,
 }
 
 /// When a node counts as failed.
@@ -325,6 +328,45 @@ impl LocalDisks {
     }
 }
 
+/// The services of held instances (`docs/services.md`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Services {
+    /// Restarts in place within `restarts_within`. Lower: one crash needs a human. Higher: a crash loop is reported later.
+    pub restarts_max: u32,
+    pub restarts_within: Millis,
+    /// How long a service may take until it first answers. Lower: a long recovery counts as a failure.
+    pub start_max: Millis,
+    /// Move a service that restarts do not help, once.
+    #[serde(rename = "move")]
+    pub moves: bool,
+    /// After a power cut, power on the nodes that ran before.
+    pub power_on: bool,
+}
+
+impl Default for Services {
+    fn default() -> Self {
+        Services {
+            restarts_max: 3,
+            restarts_within: Millis::secs(10 * 60),
+            start_max: Millis::secs(3_600),
+            moves: false,
+            power_on: false,
+        }
+    }
+}
+
+impl Services {
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Services::default()
+    }
+
+    pub(crate) fn supervision(&self) -> Supervision {
+        let Services { restarts_max, restarts_within, start_max, .. } = *self;
+        Supervision { restarts_max, restarts_within, start_max }
+    }
+}
+
 /// What happens when a failover is decided; the later, the stricter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -401,6 +443,9 @@ const SECTION_TEXTS_MAX: usize = 64;
 /// Snapshots of ours that a volume may have. Storage of that kind gets slow with each (LVM) or is full long before; and a list
 /// of them must be an answer that a member reads.
 pub const SNAPSHOTS_KEPT_MAX: u32 = 100;
+
+/// The most for `services.restarts_max`. Each restart is several entries of the log.
+const RESTARTS_MAX: u32 = 100;
 
 /// The shortest `disks.loss_max` above 0. A round takes a snapshot and some seconds, and must fit into half of it.
 const ROUND_MIN: Millis = Millis(10_000);
@@ -524,6 +569,9 @@ impl Policy {
                 millis("spares.drill_every", self.spares.drill_every.unwrap_or_else(a_week)),
                 time(Millis::secs(3_600)),
             ),
+            (number(RESTARTS_MAX), count("services.restarts_max", self.services.restarts_max)),
+            (millis("services.restarts_within", self.services.restarts_within), time(Millis::secs(1))),
+            (millis("services.start_max", self.services.start_max), time(Millis::secs(1))),
             (count("brakes.fences_in_flight_max", b.fences_in_flight_max), number(1)),
             (
                 count("brakes.fences_per_10min_max", b.fences_per_10min_max),

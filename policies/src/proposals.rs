@@ -143,6 +143,7 @@ fn same_matter(a: &Command, b: &Command) -> bool {
             (Step::Resolve { token: a, .. }, Step::Resolve { token: b, .. }) => a == b,
             (Step::Place { plan: a, .. }, Step::Place { plan: b, .. }) => a == b,
             (Step::Finish { plan: a, .. }, Step::Finish { plan: b, .. }) => a == b,
+            (Step::Fail { plan: a, .. }, Step::Fail { plan: b, .. }) => a == b,
             (a, b) => a == b,
         },
         (a, b) => a == b,

@@ -12,6 +12,7 @@ use vocabulary::{DeviceCheck, FenceFault, NodeId};
 #[serde(rename_all = "snake_case")]
 pub enum Risk {
     BootUnverified,
+    Unchecked,
     DrillFailed,
     BootOverride,
 }
@@ -29,6 +30,7 @@ impl Risk {
         let boot = match start {
             Start::PowerOn | Start::PowerCycle => boot,
             Start::Kexec | Start::Deploy => None,
+            Start::Warm => return None,
         };
         match spare.drill.as_ref().and_then(|drill| drill.ended()) {
             Some((DrillResult::Passed(_), _)) => boot.filter(|risk| *risk != Risk::BootUnverified),
@@ -42,6 +44,7 @@ impl fmt::Display for Risk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Risk::BootUnverified => "its BMC lists no boot targets and may refuse `boot_device`",
+            Risk::Unchecked => "its holder has not checked this instance yet",
             Risk::DrillFailed => "its last drill failed",
             Risk::BootOverride => "its BMC does not support `boot_device`",
         })
@@ -60,6 +63,7 @@ impl LastResort {
         let spare = &self.spare;
         match self.risk {
             Risk::BootUnverified => format!("hactl spare drill {spare}"),
+            Risk::Unchecked => format!("if it is off: hactl node power on {spare}"),
             Risk::DrillFailed => format!("once it is repaired: hactl spare drill {spare}"),
             Risk::BootOverride => format!("hactl node check {spare}"),
         }

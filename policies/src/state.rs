@@ -14,7 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use vocabulary::words::*;
-use vocabulary::{Action, Bytes, Capabilities, CopyStage, Instance, Level, Node, Provider, Volume, Wiring};
+use vocabulary::{
+    Action, Bytes, Capabilities, CopyStage, HolderStatus, Instance, Level, Node, Provider, Volume, Wiring,
+};
 
 /// Finished plans that are kept for `hactl failover list`; older ones are only in the history.
 pub const PLANS_KEPT_MAX: usize = 500;
@@ -182,6 +184,33 @@ pub struct NodeRecord {
     pub drill: Option<Box<Drill>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub old_disk: Option<Box<OldDisk>>,
+    /// `None`: no holder has ever reported from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holder: Option<Box<HolderRecord>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leftovers: Option<Box<Leftovers>>,
+    /// Since when its `probe.http` has failed although its agent is heard.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub http_failing: Option<Wall>,
+}
+
+/// The last report of a node's holder (`holders.rs`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HolderRecord {
+    pub status: HolderStatus,
+    /// When the service entered its present state.
+    pub since: Wall,
+    /// It has stopped reporting while its node sent heartbeats.
+    pub is_silent: bool,
+}
+
+/// What a node may still have, and must give up (`leftovers.rs`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Leftovers {
+    /// The newest entry that added to them.
+    pub since: LogIndex,
+    pub volumes: BTreeSet<Volume>,
+    pub addresses: BTreeSet<IpAddr>,
 }
 
 /// The local disk that an instance has left in a fenced node, until that is a spare again (`old_disk.rs`).
@@ -296,6 +325,8 @@ impl Record for NodeRecord {
             || self.pause() == Some(Pause::Starting)
             || self.is_ordered()
             || self.drilling().is_some()
+            || self.leftovers.is_some()
+            || self.has_failed_service()
     }
 }
 
@@ -415,6 +446,9 @@ pub struct InstanceRecord {
     pub backups: Vec<Backup>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub copy: Option<Box<DiskCopy>>,
+    /// It was moved because its service had failed, and is not moved for that again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_moved: bool,
 }
 
 impl InstanceRecord {
@@ -489,13 +523,15 @@ struct StoredInstance {
     backups: Vec<Backup>,
     #[serde(default)]
     copy: Option<Box<DiskCopy>>,
+    #[serde(default)]
+    was_moved: bool,
 }
 
 impl From<StoredInstance> for InstanceRecord {
     fn from(stored: StoredInstance) -> Self {
-        let StoredInstance { instance, node, epoch, evacuate, policy, backups, copy } = stored;
+        let StoredInstance { instance, node, epoch, evacuate, policy, backups, copy, was_moved } = stored;
         let policy = policy.or_else(|| instance.policy.clone()).unwrap_or_default();
-        InstanceRecord { instance, node, epoch, evacuate, policy, backups, copy }
+        InstanceRecord { instance, node, epoch, evacuate, policy, backups, copy, was_moved }
     }
 }
 
@@ -513,12 +549,26 @@ pub struct Evacuation {
     /// With `restore`: it starts again on its own node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_place: bool,
+    /// Set by `hactl instance move`, which unlike a drain leaves the node in use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub destination: Option<Destination>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Destination {
+    AnySpare,
+    Spare(NodeId),
 }
 
 impl Evacuation {
     /// To a spare, at once, with its volumes as they are.
     pub fn new(order: Order) -> Self {
-        Evacuation { order, shutdown: None, restore: None, in_place: false }
+        Evacuation { order, shutdown: None, restore: None, in_place: false, destination: None }
+    }
+
+    pub fn is_drain(&self) -> bool {
+        self.shutdown.is_some() && self.destination.is_none()
     }
 }
 

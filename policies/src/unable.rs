@@ -51,11 +51,12 @@ impl Unable {
     }
 }
 
-/// Why there can be no volumes at all at a provider of this kind.
+/// Why a provider of this kind can take no snapshots.
 fn no_storage(provider: &Provider) -> Option<&'static str> {
     match &provider.kind {
         ProviderKind::Ovsdb { .. } | ProviderKind::Agent(_) => Some("a switch has no volumes"),
         ProviderKind::Boot { .. } => Some("the boot service has no volumes"),
+        ProviderKind::Shared { .. } => Some("a shared provider takes no snapshots; use the storage's own"),
         ProviderKind::Rack { .. }
         | ProviderKind::Exec { .. }
         | ProviderKind::Iscsi { .. }

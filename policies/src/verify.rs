@@ -56,7 +56,9 @@ impl ClusterState {
         {
             return Err(Rejected::BadValue { what: node_key(node), why });
         }
-        let epoch = Epoch(record.epoch.0.saturating_add(1)).max(seen);
+        // In any other epoch its holder would stop the service and start it again.
+        let held = target.holding().filter(|holding| holding.instance == *name).map(|holding| holding.epoch);
+        let epoch = Epoch(record.epoch.0.saturating_add(1)).max(seen).max(held.unwrap_or_default());
         let from = self.node_mut(&old)?;
         if matches!(from.state, NodeState::Active { .. }) {
             (from.state, from.verdict, from.cordoned) = (NodeState::Spare, Verdict::Unknown, true);
@@ -66,6 +68,12 @@ impl ClusterState {
         if let Some(record) = self.instances.get_mut(name) {
             (record.node, record.epoch, record.evacuate) = (node.clone(), epoch, None);
         }
+        // A report from the new node is newer than whatever is recorded of the old one.
+        match self.node(node)?.holding().is_some_and(|holding| holding.instance == *name) {
+            true => self.node_mut(&old)?.forget_holding(),
+            false => self.note_foreign_parts(&old, story.index),
+        }
+        self.node_mut(node)?.leftovers = None;
         let about = [instance_key(name), node_key(&old), node_key(node)];
         story.tell(
             &about,

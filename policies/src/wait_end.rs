@@ -27,8 +27,8 @@ impl Waiting {
 
 /// The start of the fence that must leave the window before another may begin.
 fn blocking_fence(state: &ClusterState, begun: u32, max: u32, now: Wall) -> Option<Wall> {
-    let fences =
-        state.plans.values().filter_map(|plan| Some((&plan.decision.from, plan.intents.first()?.at)));
+    let fences = state.plans.values().filter(|plan| !plan.is_released());
+    let fences = fences.filter_map(|plan| Some((&plan.decision.from, plan.intents.first()?.at)));
     let latest: BTreeMap<_, _> = fences.filter(|(_, at)| now.since(*at) < BRAKE_WINDOW).collect();
     let mut starts: Vec<Wall> = latest.into_values().collect();
     // The planner counted others: a tenant sees only its own failovers, for example.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use vocabulary::plural::counted;
 use vocabulary::words::*;
-use vocabulary::{CANNOT_TELL_MAX, Check, FenceFault, Finding, ProbeFault};
+use vocabulary::{CANNOT_TELL_MAX, Check, FenceFault, Finding, Milestone, ProbeFault};
 
 /// After most nodes were silent at once they come back one by one: a switch that restarts brings up its ports over
 /// seconds. For this long after the last moment of mass silence a member doubts itself about those that are missing.
@@ -199,6 +199,17 @@ pub enum Waiting {
     },
     /// The spare was started; its first heartbeat of the new epoch is awaited.
     FirstHeartbeat { node: NodeId, epoch: Epoch },
+    /// The old node's holder has not reported the release yet.
+    ServiceStopping {
+        node: NodeId,
+        /// How long it has before the node is fenced.
+        max: Millis,
+        trouble: Option<String>,
+    },
+    /// The spare's holder has not started the units yet.
+    ServiceStarting { node: NodeId, reached: Option<Milestone>, trouble: Option<String> },
+    /// Another node may still have a volume or an address of the instance.
+    HeldElsewhere { node: NodeId, what: String },
     /// A failover is under way.
     PlanRunning { plan: PlanId },
     /// The node failed, but carries nothing that could be moved.
@@ -432,6 +443,27 @@ impl fmt::Display for Waiting {
             }
             Waiting::FirstHeartbeat { node, epoch } => {
                 write!(f, "waiting for the first heartbeat from {node} in epoch {epoch}")
+            }
+            Waiting::ServiceStopping { node, max, trouble } => {
+                write!(f, "waiting for {node} to stop the service; it is fenced after {max}")?;
+                trouble.iter().try_for_each(|trouble| write!(f, " ({trouble})"))
+            }
+            Waiting::ServiceStarting { node, reached, trouble } => {
+                let step = match reached {
+                    None => "mount the volumes",
+                    Some(Milestone::Mounted) => "add the addresses",
+                    Some(Milestone::AddressesAdded | Milestone::UnitsStarted | Milestone::CheckPassed) => {
+                        "start the units"
+                    }
+                };
+                write!(f, "waiting for {node} to {step}")?;
+                trouble.iter().try_for_each(|trouble| write!(f, " ({trouble})"))
+            }
+            Waiting::HeldElsewhere { node, what } => {
+                write!(
+                    f,
+                    "{node} may still have {what}; wait for its holder to release it, or run `hactl node fence {node}`"
+                )
             }
             Waiting::PlanRunning { plan } => write!(f, "failover {plan} is in progress"),
             Waiting::NothingToMove => write!(f, "it has no instance: nothing to move"),

@@ -13,7 +13,8 @@ impl ClusterState {
     /// The orders that can still be taken back, oldest first.
     pub fn pending(&self) -> Vec<(Request, &Order)> {
         let moves = self.instances.restless().flat_map(|record| {
-            [Request::Evacuate(record.instance.name.clone()), Request::Drain(record.node.clone())]
+            let name = || record.instance.name.clone();
+            [Request::Evacuate(name()), Request::Move(name()), Request::Drain(record.node.clone())]
         });
         let others = self.nodes.restless().flat_map(|record| {
             [Request::Fence(record.node.name.clone()), Request::Release(record.node.name.clone())]
@@ -30,9 +31,13 @@ impl ClusterState {
                 let evacuation = self.instances.get(instance).and_then(|it| it.evacuate.as_ref());
                 evacuation.filter(|it| it.shutdown.is_none()).map(|it| &it.order)
             }
+            Request::Move(instance) => {
+                let evacuation = self.instances.get(instance).and_then(|it| it.evacuate.as_ref());
+                evacuation.filter(|it| it.destination.is_some()).map(|it| &it.order)
+            }
             Request::Drain(node) => {
                 let evacuation = self.instances.on(node).and_then(|it| it.evacuate.as_ref());
-                evacuation.filter(|it| it.shutdown.is_some()).map(|it| &it.order)
+                evacuation.filter(|it| it.is_drain()).map(|it| &it.order)
             }
             Request::Fence(node) => self.nodes.get(node).and_then(|it| it.fence_order.as_ref()),
             Request::Release(node) => self.nodes.get(node).and_then(|record| {
@@ -58,7 +63,9 @@ impl ClusterState {
             let counts = decision.cause == Cause::Ordered || *phase != Phase::Reserved;
             counts
                 && match request {
-                    Request::Evacuate(instance) => decision.instance.as_ref() == Some(instance),
+                    Request::Evacuate(instance) | Request::Move(instance) => {
+                        decision.instance.as_ref() == Some(instance)
+                    }
                     Request::Drain(node) => decision.from == *node && decision.instance.is_some(),
                     Request::Fence(node) => {
                         decision.from == *node && (decision.instance.is_none() || *phase != Phase::Reserved)
@@ -77,7 +84,7 @@ impl ClusterState {
     ) -> Result<(), Rejected> {
         let given_by = self.withdrawable(request)?.by.clone();
         let node = match request {
-            Request::Evacuate(name) => {
+            Request::Evacuate(name) | Request::Move(name) => {
                 self.instances.get(name).ok_or_else(|| not_there("instance", name))?.node.clone()
             }
             Request::Drain(node) | Request::Fence(node) | Request::Release(node) => node.clone(),
@@ -104,7 +111,7 @@ impl ClusterState {
                         NodeState::Quarantined { plan: *plan, proof: proof.clone(), unclean: None };
                 }
             }
-            Request::Evacuate(_) | Request::Drain(_) => {
+            Request::Evacuate(_) | Request::Move(_) | Request::Drain(_) => {
                 if matches!(request, Request::Drain(_)) {
                     let text = format!("{node} stays cordoned until `hactl node uncordon {node}`");
                     story.tell(&about, "still_cordoned", json!({ "node": node }), text);

@@ -327,6 +327,8 @@ impl Scribe<'_> {
             initiator: self.parts.initiators.first().map(|&name| name.to_owned()),
             probe: vocabulary::Probe::default(),
             agent_key: None,
+            links: BTreeMap::new(),
+            member: None,
             capabilities,
         }
     }
@@ -401,6 +403,10 @@ impl Scribe<'_> {
             requires: Requirements::default(),
             member: None,
             disk: None,
+            addresses: vec![],
+            mounts: vec![],
+            units: vec![],
+            check: None,
         }))
     }
 

@@ -18,6 +18,7 @@ pub mod openstack;
 pub mod ovsdb;
 mod program;
 pub mod rack;
+mod shared;
 pub mod storage;
 mod wish;
 
@@ -67,6 +68,8 @@ pub enum Backend {
     Exec(exec::Exec),
     /// A storage host with tgt.
     Iscsi(iscsi::Iscsi),
+    /// Volumes that every node can reach.
+    Shared,
     Openstack(openstack::Openstack),
 }
 
@@ -247,6 +250,7 @@ impl Backend {
             ProviderKind::Agent(_) => Err(ProviderError::Configuration(
                 "a fence agent has several secrets; use `Ports::new`".to_owned(),
             )),
+            ProviderKind::Shared { .. } => Ok(Backend::Shared),
             ProviderKind::Rack { url, token: _ } => Ok(Backend::Rack(rack::Rack::new(url, secret)?)),
             ProviderKind::Ovsdb { url, park_vlan, tls } => {
                 let settings = ovsdb::Settings {
@@ -287,6 +291,7 @@ fn no_login(volume: &VolumeId) -> ProviderError {
 impl Provider for Backend {
     async fn look(&self, wish: &Wish, deadline: Instant) -> Result<State, ProviderError> {
         match self {
+            Backend::Shared => Err(shared::unable(wish)),
             Backend::Rack(rack) => rack.look(wish, deadline).await,
             Backend::Agent(ports) => ports.look(wish, deadline).await,
             Backend::Ovsdb(ovsdb) => ovsdb.look(wish, deadline).await,
@@ -308,6 +313,7 @@ impl Provider for Backend {
         deadline: Instant,
     ) -> Result<Finding, ProviderError> {
         match self {
+            Backend::Shared => Ok(shared::check(check)),
             Backend::Rack(rack) => rack.check(check, described, deadline).await,
             Backend::Agent(ports) => ports.check(check, deadline).await,
             Backend::Ovsdb(ovsdb) => ovsdb.check(check, deadline).await,
@@ -331,6 +337,7 @@ impl Provider for Backend {
             | Backend::Ovsdb(_)
             | Backend::Boot(_)
             | Backend::Exec(_)
+            | Backend::Shared
             | Backend::Agent(_) => Err(no_login(volume)),
         }
     }
@@ -342,6 +349,7 @@ impl Provider for Backend {
             | Backend::Ovsdb(_)
             | Backend::Boot(_)
             | Backend::Exec(_)
+            | Backend::Shared
             | Backend::Agent(_)
             | Backend::Iscsi(_) => Err(no_census()),
         }
@@ -355,6 +363,7 @@ impl Provider for Backend {
             | Backend::Ovsdb(_)
             | Backend::Boot(_)
             | Backend::Exec(_)
+            | Backend::Shared
             | Backend::Iscsi(_) => carry_out::pause(waited),
         }
     }
@@ -367,6 +376,7 @@ impl Provider for Backend {
         deadline: Instant,
     ) -> Result<(), ProviderError> {
         match self {
+            Backend::Shared => Err(shared::unable(wish)),
             Backend::Rack(rack) => rack.act(wish, token, permit, deadline).await,
             Backend::Agent(ports) => ports.act(wish, token, permit, deadline).await,
             Backend::Ovsdb(ovsdb) => ovsdb.act(wish, token, permit, deadline).await,

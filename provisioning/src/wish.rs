@@ -143,6 +143,8 @@ impl Wish {
             Action::Clean { node, .. } => Ok(Wish::Cleaned { holder: holder(node)? }),
             Action::ShutDown { .. }
             | Action::Diagnose { .. }
+            | Action::StopService { .. }
+            | Action::StartService { .. }
             | Action::PowerOff { .. }
             | Action::PowerOn { .. }
             | Action::Interrupt { .. } => Err(Refusal::NotConfigured(format!("no provider can {action}"))),

@@ -63,6 +63,8 @@ pub enum DaemonError {
 
 /// Copies of the brain that are waited for at a time; more callers wait in line.
 const QUESTIONS_MAX: usize = 4;
+/// Holders' reports that wait for the next tick.
+const REPORTS_MAX: usize = 4096;
 
 /// Runs the member until `stop` becomes true.
 ///
@@ -129,6 +131,8 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     notices.spawn(joins.then(|()| std::future::pending()));
     let boot =
         boots.map(|boots| api::serve(boots, None, config.api, api::boot_router(state.clone()), stop.clone()));
+    let (reported, reports) = mpsc::channel(REPORTS_MAX);
+    let holders = api::serve_holders(hears, state.clone(), reported, stop.clone());
     let router = api::router_with(state.clone(), lock);
     let console = browsers.map(|browsers| {
         let (tls, router) =
@@ -138,7 +142,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
     let console = console.transpose()?;
     let api = api::serve(listener, Some(tls), config.api, router, stop.clone());
     let api = tokio::spawn(async move {
-        tokio::join!(api, OptionFuture::from(boot), OptionFuture::from(console));
+        tokio::join!(api, holders, OptionFuture::from(boot), OptionFuture::from(console));
     });
     if let Err(error) = notify::ready() {
         tracing::warn!(%error, "cannot notify systemd of start-up");
@@ -165,6 +169,7 @@ pub async fn run(home: &Home, config: Config, stop: watch::Receiver<bool>) -> Re
         view,
         view_every: crate::runtime::VIEW_EVERY,
         questions,
+        reports,
         me,
         domain,
         tape,

@@ -145,6 +145,8 @@ impl Recorder {
             | Input::Supported(_)
             | Input::Report(_)
             | Input::Found { .. }
+            | Input::Holder { .. }
+            | Input::HttpProbed { .. }
             | Input::Checked { .. }
             | Input::OutletsRead { .. }
             | Input::FenceCheckOrdered { .. }

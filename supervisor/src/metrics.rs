@@ -219,6 +219,7 @@ impl Metrics {
             | Command::Maintain { .. }
             | Command::Pause { .. }
             | Command::Evacuate { .. }
+            | Command::Move { .. }
             | Command::Drain { .. }
             | Command::Fence { .. }
             | Command::ConfirmOff { .. }
@@ -255,6 +256,7 @@ impl Metrics {
                 self.decisions.with_label_values(&["replacement"]).inc();
                 self.ended(state, *plan, "replaced");
             }
+            Step::Fail { plan, .. } => self.ended(state, *plan, "failed"),
             Step::Finish { plan, .. } => self.ended(state, *plan, "done"),
             Step::Operate { owner: Owner::Node(node), action: Action::PowerOff { .. } }
             | Step::CutAgain { node } => self.cut_again.with_label_values(&[node.as_str()]).inc(),
@@ -273,6 +275,9 @@ impl Metrics {
             | Step::Cleaned { .. }
             | Step::Keep { .. }
             | Step::Wired { .. }
+            | Step::Holder { .. }
+            | Step::HolderSilent { .. }
+            | Step::HttpProbed { .. }
             | Step::Discover { .. } => {}
         }
     }

@@ -87,6 +87,8 @@ pub struct Runtime<O> {
     pub view: watch::Sender<Arc<View>>,
     pub view_every: Duration,
     pub questions: mpsc::Receiver<Question>,
+    /// What holders report.
+    pub reports: mpsc::Receiver<Input>,
     pub me: MemberId,
     /// The failure domain we stand in.
     pub domain: String,
@@ -125,6 +127,7 @@ struct Loop<O: Outside> {
     heard: Arc<Counters>,
     view: watch::Sender<Arc<View>>,
     questions: mpsc::Receiver<Question>,
+    reports: mpsc::Receiver<Input>,
     me: MemberId,
     engine: Engine,
     results: mpsc::Sender<Finding>,
@@ -151,7 +154,7 @@ impl<O: Outside> Runtime<O> {
     /// [`Stopped`] if it cannot go on; the process must then end.
     pub async fn run(self, mut stop: watch::Receiver<bool>) -> Result<(), Stopped> {
         let Runtime { store, mut events, ears, heard, executor, outside, seal, metrics, view, .. } = self;
-        let Runtime { questions, me, domain, tape, .. } = self;
+        let Runtime { questions, reports, me, domain, tape, .. } = self;
         let Ears { commands: ears, mut news, mut listening } = ears;
         let (results, mut findings) = mpsc::channel(FINDINGS_MAX);
         let boot = BootId(rand::random());
@@ -171,6 +174,7 @@ impl<O: Outside> Runtime<O> {
             heard,
             view,
             questions,
+            reports,
             me,
             engine,
             results,
@@ -308,6 +312,9 @@ impl<O: Outside> Loop<O> {
         if voters != self.voters {
             self.voters.clone_from(&voters);
             self.feed(Input::Voters(voters));
+        }
+        while let Ok(report) = self.reports.try_recv() {
+            self.feed(report);
         }
         self.feed(Input::Tick);
         while let Ok(question) = self.questions.try_recv() {

@@ -101,6 +101,8 @@ impl Deed {
             Action::Diagnose { .. }
             | Action::AttachVif { .. }
             | Action::Claim { .. }
+            | Action::StopService { .. }
+            | Action::StartService { .. }
             | Action::Clean { .. } => return None,
             Action::Interrupt { node } => Deed::Interrupt { node },
             Action::ShutDown { node } => Deed::ShutDown { node },

@@ -13,6 +13,7 @@ pub(super) struct Plans {
 fn leads_to(from: Phase, to: Phase) -> bool {
     match to {
         // Only before anything was done (R6).
+        Phase::Failed => from == Phase::Starting,
         Phase::Cancelled => from == Phase::Reserved,
         Phase::Replaced => matches!(from, Phase::Moving | Phase::Starting),
         Phase::Reserved

@@ -75,6 +75,8 @@ impl Ground {
             | Action::ClosePort { .. }
             | Action::AttachVif { .. }
             | Action::Claim { .. }
+            | Action::StopService { .. }
+            | Action::StartService { .. }
             | Action::Clean { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }
@@ -119,6 +121,8 @@ impl Ground {
             Action::Snapshot { .. }
             | Action::AttachVif { .. }
             | Action::Claim { .. }
+            | Action::StopService { .. }
+            | Action::StartService { .. }
             | Action::Clean { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }

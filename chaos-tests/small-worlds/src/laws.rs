@@ -75,6 +75,8 @@ fn given_after_proof(state: &ClusterState) -> bool {
         | Action::Revoke { .. }
         | Action::ClosePort { .. }
         | Action::Claim { .. }
+        | Action::StopService { .. }
+        | Action::StartService { .. }
         | Action::Clean { .. }
         | Action::MakeVolume { .. }
         | Action::Interrupt { .. } => false,

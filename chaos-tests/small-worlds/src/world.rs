@@ -159,6 +159,7 @@ impl World {
             Output::Propose { ticket, .. } => self.feed(member, Input::Answered { ticket, index: None }),
             // About watching, which this world leaves out.
             Output::ReadPower { .. }
+            | Output::ProbeHttp { .. }
             | Output::ReadOutlets { .. }
             | Output::CheckFence { .. }
             | Output::Check { .. }
@@ -395,6 +396,8 @@ impl World {
             | Action::OpenPort { .. }
             | Action::AttachVif { .. }
             | Action::Claim { .. }
+            | Action::StopService { .. }
+            | Action::StartService { .. }
             | Action::Clean { .. }
             | Action::MakeVolume { .. }
             | Action::Restore { .. }

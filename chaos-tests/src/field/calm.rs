@@ -107,7 +107,11 @@ impl Story {
             Action::MakeVolume { .. } | Action::Restore { .. } => {
                 return Seen::ReadBack("the rack has no storage host".to_owned());
             }
-            Action::AttachVif { .. } | Action::Claim { .. } | Action::Clean { .. } => {
+            Action::StopService { .. }
+            | Action::StartService { .. }
+            | Action::AttachVif { .. }
+            | Action::Claim { .. }
+            | Action::Clean { .. } => {
                 return Seen::ReadBack("the rack has no cloud".to_owned());
             }
             Action::SetBoot { node, instance, image, epoch, .. } => {

@@ -289,6 +289,8 @@ impl MachineDescription {
     fn node(&self, rack: &ProviderId, suite: u8) -> Node {
         let port = |port: &String| SwitchPort { provider: rack.clone(), port: port.clone() };
         Node {
+            links: Default::default(),
+            member: None,
             name: self.name.clone(),
             identity: Identity { guid: Some(self.guid.clone()), ..Identity::default() },
             domains: BTreeMap::from([("rack".to_owned(), self.cabinet.clone())]),
@@ -335,6 +337,10 @@ impl InstanceDescription {
 
     fn instance(&self, rack: &ProviderId) -> Instance {
         Instance {
+            addresses: vec![],
+            mounts: vec![],
+            units: vec![],
+            check: None,
             name: self.name.clone(),
             node: self.node.clone(),
             policy: Some(self.policy.clone()),

@@ -80,6 +80,8 @@ impl Engine {
         }
         let hardware = self.memory.news_of_hardware(&self.state, now).into_iter();
         self.propose_all(hardware.map(|step| Command::Lead { leader, step }).collect(), leader, outputs);
+        let services = self.service_news(leader, now, outputs);
+        self.propose_all(services, leader, outputs);
         let desk = self.desk(leader, rejudged, Now { mono: now, wall });
         let Wishes { commands, effects, refused, heirs, waiting: planned } = plan(&desk);
         let work =
@@ -177,7 +179,8 @@ impl Engine {
                 .then(|| Judgement { waiting: Some(Waiting::NeverHeard), ..Judgement::default() });
         }
         let rules = &self.state.policy_of_node(node)?.1.policy.detection;
-        let judgement = judge(record, self.state.member_on(node), rules, &self.memory, now);
+        let (inside, expected) = (self.state.member_on(node), self.state.expected_epoch(record));
+        let judgement = judge(record, inside, expected, rules, &self.memory, now);
         let counts = !may_be_off || judgement.verdict == Some(Verdict::Healthy);
         Some(if counts { judgement } else { Judgement::default() })
     }

@@ -4,7 +4,7 @@
 //! is the engine's memory. What it never does: decide or act; all that it wants of the body is to watch other nodes.
 
 use super::*;
-use crate::plan::Plan;
+use crate::plan::Start;
 use crate::records::Record;
 use crate::watch::GAP_MIN;
 use vocabulary::Action;
@@ -84,6 +84,8 @@ impl Engine {
                 self.leads = Some(LeaderEpoch(index.0));
                 self.memory.took_over = now;
                 self.polls = Schedule::default();
+                self.services = services::Services::default();
+                self.memory.off.clear();
                 self.follow_all(now, outputs);
                 self.memory.checks = Checks::default();
                 self.recheck(now);
@@ -130,6 +132,7 @@ impl Engine {
             | Command::Maintain { .. }
             | Command::Pause { .. }
             | Command::Evacuate { .. }
+            | Command::Move { .. }
             | Command::Drain { .. }
             | Command::Fence { .. }
             | Command::ConfirmOff { .. }
@@ -185,6 +188,12 @@ impl Engine {
                 self.memory.found.retain(|other, told| other != node || told != found);
                 self.memory.discovered.insert(node.clone(), now);
             }
+            // What members wrote of a cold spare before it started is about its past.
+            Step::Holder { node, .. } => {
+                if self.state.plan_of_node(node).is_some_and(|plan| plan.decision.start == Start::PowerOn) {
+                    self.memory.alive_since.insert(node.clone(), now);
+                }
+            }
             Step::Wired { node, .. } => self.memory.fences.schedule(node, now),
             Step::Cleaned { node } => {
                 self.memory.checks.describe(&self.state, now);
@@ -202,6 +211,9 @@ impl Engine {
             | Step::Raise { .. }
             | Step::Withhold { .. }
             | Step::Stick { .. }
+            | Step::Fail { .. }
+            | Step::HolderSilent { .. }
+            | Step::HttpProbed { .. }
             | Step::Started { .. }
             | Step::Lapse { .. } => {}
         }
@@ -247,6 +259,7 @@ impl Engine {
         }
         for node in nodes {
             self.outlets.describe(node, self.state.nodes.get(node), now);
+            self.follow_services(node, now);
         }
         let unpolled = nodes.iter().filter(|node| !self.polls.contains(node));
         let mut unpolled: Vec<_> = unpolled.filter_map(|node| self.state.nodes.get(node)).collect();

@@ -55,7 +55,8 @@ impl Desk<'_> {
                 || self.memory.alive_since.get(name).is_some_and(|since| *since > self.memory.took_over);
             self.memory.fresh_sights(name, self.now).any(|sight| match sight {
                 Sight::Alive { epoch: Epoch::STANDBY, .. } | Sight::Silent { .. } | Sight::Gasped(_) => false,
-                Sight::Alive { epoch: Epoch(0), .. } => woke,
+                // A holder always tells the epoch.
+                Sight::Alive { epoch: Epoch(0), .. } => woke && !record.instance.is_held(),
                 Sight::Alive { epoch, .. } => *epoch > record.epoch,
             })
         };

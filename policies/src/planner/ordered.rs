@@ -89,7 +89,8 @@ impl Desk<'_> {
     fn send(&self, effect: Effect, limit: Millis, wishes: &mut Wishes) {
         let node = effect.action.node();
         let serves =
-            self.state.nodes.get(node).is_some_and(|it| matches!(it.state, NodeState::Active { .. }));
+            |it: &NodeRecord| it.node.member.is_some() || matches!(it.state, NodeState::Active { .. });
+        let serves = self.state.nodes.get(node).is_some_and(serves);
         if serves
             && effect.action.bearing() == Bearing::Takes
             && let Err(why) = self.may_stop(node)

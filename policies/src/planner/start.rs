@@ -13,6 +13,11 @@ impl Desk<'_> {
     /// Starts the spare and waits for its first sign of life in the new epoch.
     pub(super) fn start(&self, plan: &Plan, policy: &Policy, wishes: &mut Wishes) {
         let spare = plan.decision.spare.as_ref().and_then(|spare| self.state.nodes.get(spare));
+        if let Some(spare) =
+            spare.filter(|_| self.state.carried(plan).is_some_and(|it| it.instance.is_held()))
+        {
+            return self.start_service(plan, policy, spare, wishes);
+        }
         let Some((spare, action)) = spare.zip(self.start_step(plan, policy)) else {
             return;
         };
@@ -46,7 +51,7 @@ impl Desk<'_> {
 
     /// For how long the spare has been starting cold. A hot one has all that time if it comes to that, the drain of the command
     /// that switches it off left out.
-    fn starting_cold(&self, plan: &Plan, policy: &Policy) -> Millis {
+    pub(super) fn starting_cold(&self, plan: &Plan, policy: &Policy) -> Millis {
         if plan.phase != Phase::Starting {
             return Millis(0);
         }
@@ -56,7 +61,7 @@ impl Desk<'_> {
                 Millis(age.0.saturating_sub(policy.fencing.power_effect_max.0))
             }
             (None, Start::Kexec) => Millis(0),
-            (None, Start::PowerOn | Start::PowerCycle | Start::Deploy) => {
+            (None, Start::Warm | Start::PowerOn | Start::PowerCycle | Start::Deploy) => {
                 self.memory.in_phase(plan.id, self.now)
             }
         }

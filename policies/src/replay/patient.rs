@@ -88,6 +88,8 @@ fn only_a_name(name: NodeId) -> Node {
         probe: Probe::default(),
         agent_key: None,
         capabilities: vocabulary::Capabilities::default(),
+        links: BTreeMap::new(),
+        member: None,
     }
 }
 

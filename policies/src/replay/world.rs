@@ -478,7 +478,7 @@ impl<'a> World<'a> {
             return;
         }
         patient.refresh(&self.track.members, &self.watchers, now);
-        let judgement = judge(&patient.record, None, rules, &patient.memory, now);
+        let judgement = judge(&patient.record, None, None, rules, &patient.memory, now);
         let name = patient.record.node.name.clone();
         judgement.remember_gray(&name, &mut patient.memory, now);
         let due = patient.memory.gray_since.get(&name).map(|since| *since + rules.gray_after);

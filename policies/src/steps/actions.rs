@@ -1,19 +1,43 @@
 //! The concrete actions of a failover's steps: which node, volumes and ports. Their order is in `failover.rs`.
 
-use crate::plan::{Cause, Plan, Rollback, Start, isolation};
+use crate::plan::{Cause, Plan, Rollback, Start, is_shared, isolation};
 use crate::state::{ClusterState, InstanceRecord};
 use vocabulary::{
     Action, Millis, Network, NodeId, ProviderId, ProviderKind, SnapshotName, Vlans, Volume, VolumeId,
 };
 
+/// What was begun stays what it was, even if a holder reports for the first time meanwhile (R1).
 pub(super) fn shut_down(state: &ClusterState, plan: &Plan) -> Vec<Action> {
-    plan.decision.shutdown.map_or(vec![], |_| at_old_bmc(state, plan, |node| Action::ShutDown { node }))
+    let record = state.carried(plan).filter(|_| plan.decision.shutdown.is_some());
+    match record {
+        None => vec![],
+        Some(record)
+            if plan.service_stop().is_some() || plan.intents.is_empty() && state.can_release(record) =>
+        {
+            vec![Action::StopService {
+                node: plan.decision.from.clone(),
+                instance: record.instance.name.clone(),
+            }]
+        }
+        Some(_) => at_old_bmc(state, plan, |node| Action::ShutDown { node }),
+    }
+}
+
+pub(super) fn start_service(state: &ClusterState, plan: &Plan) -> Vec<Action> {
+    let held =
+        plan.decision.spare.clone().zip(state.carried(plan).filter(|record| record.instance.is_held()));
+    let start = |(node, record): (NodeId, &InstanceRecord)| Action::StartService {
+        node,
+        instance: record.instance.name.clone(),
+        epoch: plan.epoch,
+    };
+    Vec::from_iter(held.map(start))
 }
 
 /// A node that is moved by an order did not die.
 pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
-        Cause::Ordered => vec![],
+        Cause::Ordered | Cause::ServiceFailed => vec![],
         Cause::Silent | Cause::PowerOff | Cause::Gasped | Cause::GrayTooLong | Cause::DidNotStart => {
             at_old_bmc(state, plan, |node| Action::Diagnose { node })
         }
@@ -23,7 +47,7 @@ pub(super) fn diagnose(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 /// A kernel that reported its crash dumps by itself, and one that is off or was moved by an order has nothing to dump.
 pub(super) fn crash_dump(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match plan.decision.cause {
-        Cause::Ordered | Cause::PowerOff | Cause::Gasped => vec![],
+        Cause::Ordered | Cause::ServiceFailed | Cause::PowerOff | Cause::Gasped => vec![],
         Cause::Silent | Cause::GrayTooLong | Cause::DidNotStart => {
             at_old_bmc(state, plan, |node| Action::Interrupt { node })
         }
@@ -43,7 +67,10 @@ pub(super) fn power_offs(state: &ClusterState, node: &NodeId) -> Vec<Action> {
 
 pub(super) fn isolate(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     let instance = state.carried(plan).map(|record| &*record.instance);
-    state.nodes.get(&plan.decision.from).map_or(vec![], |from| isolation(&from.node, instance))
+    state
+        .nodes
+        .get(&plan.decision.from)
+        .map_or(vec![], |from| isolation(&state.providers, &from.node, instance))
 }
 
 pub(super) fn restore(state: &ClusterState, plan: &Plan) -> Vec<Action> {
@@ -69,11 +96,16 @@ pub(super) fn restore(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 pub(super) fn restart(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     match (&plan.decision.spare, plan.decision.start) {
         (Some(spare), Start::Kexec | Start::PowerCycle) => power_offs(state, spare),
-        (None, _) | (_, Start::PowerOn | Start::Deploy) => vec![],
+        (None, _) | (_, Start::Warm | Start::PowerOn | Start::Deploy) => vec![],
     }
 }
 
 impl ClusterState {
+    /// True if a planned move stops the instance by its holder, and not by shutting its node down.
+    pub fn can_release(&self, record: &InstanceRecord) -> bool {
+        record.instance.is_held() && self.nodes.get(&record.node).is_some_and(|home| home.holder.is_some())
+    }
+
     /// The instance whose volumes and networks the old node may still touch: the one that moves, or, for a plan that
     /// only fences, the one that the node carries.
     pub(crate) fn carried(&self, plan: &Plan) -> Option<&InstanceRecord> {
@@ -89,7 +121,9 @@ impl ClusterState {
         let spare = plan.decision.spare.as_ref().and_then(|spare| self.nodes.get(spare));
         let (Some(spare), Some(record)) = (spare, self.carried(plan)) else { return vec![] };
         let (node, instance) = (&spare.node.name, &record.instance);
-        let volumes = instance.all_volumes().zip(0..).map(|(volume, index)| Action::Attach {
+        let volumes =
+            instance.all_volumes().zip(0..).filter(|(volume, _)| !is_shared(&self.providers, volume));
+        let volumes = volumes.map(|(volume, index)| Action::Attach {
             node: node.clone(),
             provider: volume.provider.clone(),
             volume: volume.volume.clone(),
@@ -107,7 +141,7 @@ impl ClusterState {
         });
         let boot = match plan.decision.start {
             Start::PowerOn => self.boot_action(plan),
-            Start::Kexec | Start::PowerCycle | Start::Deploy => None,
+            Start::Warm | Start::Kexec | Start::PowerCycle | Start::Deploy => None,
         };
         volumes.chain(ports).chain(boot).collect()
     }

@@ -5,8 +5,8 @@ use crate::apply::{node_key, not_there, wrong_state};
 use crate::command::{Owner, Rejected};
 use crate::policy::Policy;
 use crate::state::{ClusterState, NodeRecord, NodeState, Order};
-use vocabulary::Action;
 use vocabulary::words::*;
+use vocabulary::{Action, Level};
 
 /// How long one effect watches a node being cleaned; it takes minutes to hours, and the next one goes on watching. Lower: more entries
 /// in the log. Higher: a watch that hangs is noticed later.
@@ -30,12 +30,12 @@ pub(crate) struct Due {
 const ROWS: &[&Row] =
     &[&POWER_ON, &POWER_OFF, &SHUT_DOWN, &INTERRUPT, &CLAIM, &CLEAN, &MAKE_VOLUME, &SNAPSHOT];
 
-const POWER_ON: Row = Row {
+pub(crate) const POWER_ON: Row = Row {
     is: |action| matches!(action, Action::PowerOn { .. }),
     allows: |record, _| {
         matches!(record.state, NodeState::Spare | NodeState::Active { .. }) || record.offered_to().is_some()
     },
-    due: only_on_order,
+    due: power_on,
     limit: |policy| policy.fencing.level_deadline,
 };
 
@@ -120,6 +120,30 @@ fn is_out_of_service(record: &NodeRecord) -> bool {
 
 fn only_on_order(_: &ClusterState, record: &NodeRecord, _: Wall) -> Result<Due, Rejected> {
     Err(not_there("order for this operation on", &record.node.name))
+}
+
+/// What the state can tell of it; `planner/power_on.rs` decides.
+fn power_on(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<Due, Rejected> {
+    let node = &record.node.name;
+    if state.level < Level::SERVICES {
+        return only_on_order(state, record, at);
+    }
+    state.no_plan_about(node)?;
+    record.no_drill()?;
+    let is_free = matches!(record.state, NodeState::Spare | NodeState::Active { .. })
+        && record.maintenance.is_none()
+        && record.fence_order.is_none()
+        && !record.node.fencing.is_empty()
+        && state.armed.armed;
+    if !is_free {
+        return Err(wrong_state(record, "in service in an armed cluster"));
+    }
+    let reason = match record.node.member {
+        Some(member) => format!("member {} runs on it", member.0),
+        None => "it ran before the power cut".to_owned(),
+    };
+    let action = Action::PowerOn { node: node.clone() };
+    Ok(Due { event: format!("{action}: {reason}"), action, order: Order::own(&reason, at) })
 }
 
 /// A fenced node is on: it is switched off, by one level after the other.

@@ -45,7 +45,7 @@ enum Sent {
     WhileNewest,
 }
 
-const ROWS: [&Row; 11] = [
+const ROWS: [&Row; 12] = [
     &SHUT_DOWN,
     &DIAGNOSE,
     &CRASH_DUMP,
@@ -57,10 +57,12 @@ const ROWS: [&Row; 11] = [
     &BOOT,
     &RESTART,
     &POWER_ON,
+    &START_SERVICE,
 ];
 
+/// The clean stop of a planned move: of the old node's system, or of the service by its holder.
 pub(crate) const SHUT_DOWN: Row = Row {
-    is: |_, action| matches!(action, Action::ShutDown { .. }),
+    is: |_, action| matches!(action, Action::ShutDown { .. } | Action::StopService { .. }),
     actions: actions::shut_down,
     phase: Phase::Stopping,
     needs: &[],
@@ -91,7 +93,9 @@ pub(crate) const CRASH_DUMP: Row = Row {
 
 pub(crate) const POWER_OFF: Row = Row {
     is: |plan, action| matches!(action, Action::PowerOff { .. }) && !plan.restarts(action),
-    actions: |state, plan| actions::power_offs(state, &plan.decision.from),
+    actions: |state, plan| {
+        if plan.is_released() { vec![] } else { actions::power_offs(state, &plan.decision.from) }
+    },
     phase: Phase::Fencing,
     needs: &[Need::Ended(&SHUT_DOWN)],
     retried: true,
@@ -170,12 +174,25 @@ pub(crate) const RESTART: Row = Row {
 
 pub(crate) const POWER_ON: Row = Row {
     is: |_, action| matches!(action, Action::PowerOn { .. }),
-    actions: |_, plan| Vec::from_iter(plan.decision.spare.clone().map(|node| Action::PowerOn { node })),
+    actions: |_, plan| {
+        let cold = plan.decision.spare.clone().filter(|_| plan.decision.start != Start::Warm);
+        Vec::from_iter(cold.map(|node| Action::PowerOn { node }))
+    },
     phase: Phase::Starting,
     needs: &[Need::Passed(&GIVE), Need::SpareOff(&[Start::Kexec, Start::PowerCycle]), Need::Done(&BOOT)],
     retried: true,
     sent: Sent::InPhase,
     limit: |_, policy| policy.takeover.step_deadline,
+};
+
+pub(crate) const START_SERVICE: Row = Row {
+    is: |_, action| matches!(action, Action::StartService { .. }),
+    actions: actions::start_service,
+    phase: Phase::Starting,
+    needs: &[Need::Done(&RESTORE), Need::Passed(&GIVE), Need::Done(&POWER_ON)],
+    retried: false,
+    sent: Sent::InPhase,
+    limit: |_, policy| policy.takeover.start_deadline,
 };
 
 impl Row {
@@ -204,7 +221,7 @@ impl Row {
         match phase {
             Phase::Reserved | Phase::Stopping | Phase::Fencing => self.phase <= Phase::Fencing,
             Phase::Moving | Phase::Starting => self.phase >= phase,
-            Phase::Done | Phase::Replaced | Phase::Cancelled => false,
+            Phase::Done | Phase::Replaced | Phase::Cancelled | Phase::Failed => false,
         }
     }
 

@@ -105,6 +105,10 @@ pub enum Action {
     /// Send the node's kernel a diagnostic interrupt (NMI, IPMI 2.0 §28.3), on which it dumps and dies. Sent once, and no
     /// part of a proof.
     Interrupt { node: NodeId },
+    /// Have the node's holder stop the units, remove the addresses and unmount the volumes. Its report replaces the power-off (R3).
+    StopService { node: NodeId, instance: InstanceId },
+    /// Have the node's holder mount the volumes, add the addresses and start the units.
+    StartService { node: NodeId, instance: InstanceId, epoch: Epoch },
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's skip_serializing_if wants a reference")]
@@ -131,8 +135,15 @@ impl Action {
             | Action::PowerOn { node }
             | Action::Claim { node, .. }
             | Action::Clean { node, .. }
+            | Action::StopService { node, .. }
+            | Action::StartService { node, .. }
             | Action::Interrupt { node } => node,
         }
+    }
+
+    /// True if the node's holder carries it out, so that no member sends anything.
+    pub fn is_for_holder(&self) -> bool {
+        matches!(self, Action::StopService { .. } | Action::StartService { .. })
     }
 }
 
@@ -145,6 +156,7 @@ impl Action {
             | Action::Revoke { .. }
             | Action::ClosePort { .. }
             | Action::Clean { .. }
+            | Action::StopService { .. }
             | Action::Interrupt { .. } => Bearing::Takes,
             Action::MakeVolume { .. }
             | Action::Restore { .. }
@@ -152,6 +164,7 @@ impl Action {
             | Action::OpenPort { .. }
             | Action::AttachVif { .. }
             | Action::SetBoot { .. }
+            | Action::StartService { .. }
             | Action::PowerOn { .. } => Bearing::Gives,
             Action::Diagnose { .. } | Action::Snapshot { .. } | Action::Claim { .. } => Bearing::Reads,
         }
@@ -175,6 +188,8 @@ impl Action {
             | Action::AttachVif { .. }
             | Action::Claim { .. }
             | Action::Clean { .. }
+            | Action::StopService { .. }
+            | Action::StartService { .. }
             | Action::SetBoot { .. } => matches!(seen, Seen::ReadBack(_)),
         }
     }
@@ -224,6 +239,8 @@ impl fmt::Display for Action {
             Action::Claim { node, provider } => write!(f, "claim {node} at {provider}"),
             Action::Clean { node, provider } => write!(f, "clean {node} via {provider}"),
             Action::Interrupt { node } => write!(f, "interrupt {node} (NMI)"),
+            Action::StopService { node, instance } => write!(f, "stop {instance} on {node}"),
+            Action::StartService { node, instance, .. } => write!(f, "start {instance} on {node}"),
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::mac::Mac;
 use crate::network::Network;
 use crate::provider::{Provider, ProviderKind};
 use crate::requirement::Requirements;
+use crate::service::{Address, LinkName, Mount, ServiceCheck, UnitName};
 use crate::words::*;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +52,12 @@ pub struct Node {
     /// What its hardware is, for the floors of instances.
     #[serde(default, skip_serializing_if = "Capabilities::is_empty")]
     pub capabilities: Capabilities,
+    /// Its interface for each `link` that addresses name, where that is called otherwise.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub links: BTreeMap<LinkName, LinkName>,
+    /// The member that runs on its own system, and stays there.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "one_member")]
+    pub member: Option<MemberId>,
 }
 
 impl Node {
@@ -73,6 +80,7 @@ impl Node {
         match provider.kind {
             ProviderKind::Openstack { .. } => self.at_cloud(&provider.name),
             ProviderKind::Rack { .. }
+            | ProviderKind::Shared { .. }
             | ProviderKind::Ovsdb { .. }
             | ProviderKind::Boot { .. }
             | ProviderKind::Exec { .. }
@@ -171,14 +179,46 @@ pub struct Instance {
     /// The copy of its local disk. The cluster sets this; in a document it is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskVolume>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<Address>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mounts: Vec<Mount>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub units: Vec<UnitName>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<ServiceCheck>,
 }
 
 fn one_member<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<MemberId>, D::Error> {
-    let why = "write one member id, as in `member = 2`; two members in one instance would fail together";
+    let why =
+        "write one member id, as in `member = 2`; two members in one instance or node would fail together";
     Option::deserialize(from).map_err(|error| serde::de::Error::custom(format!("{why} ({error})")))
 }
 
 impl Instance {
+    /// True if it runs on its node's own system, where the holder sets it up.
+    pub fn is_held(&self) -> bool {
+        !(self.addresses.is_empty() && self.mounts.is_empty() && self.units.is_empty())
+    }
+
+    /// True if the spare is told what to become. Otherwise the spare's own system has to find that out.
+    pub fn is_told_to_spare(&self) -> bool {
+        self.is_held() || self.boot.is_some() || self.disk.is_some()
+    }
+
+    /// True if it cannot share a node with a member that runs on the node's own system.
+    pub fn replaces_system(&self) -> bool {
+        self.boot.is_some() || self.disk.is_some() || self.member.is_some()
+    }
+
+    /// Its label `start-order`, by which instances start after a power cut; 0 without it.
+    ///
+    /// # Errors
+    /// The label is no number.
+    pub fn start_order(&self) -> Result<i64, std::num::ParseIntError> {
+        self.labels.get("start-order").map_or(Ok(0), |order| order.parse())
+    }
+
     /// Every volume that moves with it.
     pub fn all_volumes(&self) -> impl Iterator<Item = &Volume> + Clone {
         self.volumes.iter().chain(self.disk.as_ref().map(|disk| &disk.volume))
@@ -205,12 +245,19 @@ impl Instance {
             boot,
             needs,
             requires,
+            // Each spare is checked for each held instance.
+            addresses: _,
+            mounts: _,
+            units: _,
+            check: _,
         } = self;
         let booted_by = |boot: &Option<Boot>| boot.as_ref().map(|boot| boot.provider.clone());
         let kinds = |networks: &[Network]| networks.iter().map(std::mem::discriminant).collect::<Vec<_>>();
         let stores = |it: &Instance| it.all_volumes().map(|it| it.provider.clone()).collect::<BTreeSet<_>>();
         let size = |disk: &Option<DiskVolume>| disk.as_ref().map(|disk| disk.size);
-        kinds(networks) == kinds(&other.networks)
+        !self.is_held()
+            && !other.is_held()
+            && kinds(networks) == kinds(&other.networks)
             && stores(self) == stores(other)
             && size(disk) == size(&other.disk)
             && booted_by(boot) == booted_by(&other.boot)

@@ -14,8 +14,10 @@ impl Level {
     pub const FIRST: Level = Level(1);
     /// Isolation may be recorded as not provable; fencing devices are checked more strictly.
     pub const PROOFS: Level = Level(2);
+    /// Held instances, shared volumes, members on nodes, planned moves.
+    pub const SERVICES: Level = Level(3);
     /// The highest that this program supports.
-    pub const NEWEST: Level = Level::PROOFS;
+    pub const NEWEST: Level = Level::SERVICES;
 
     /// The highest level that both this program and a peer that announced `theirs` support.
     pub fn shared_with(theirs: u32) -> Level {

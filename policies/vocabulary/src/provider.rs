@@ -6,11 +6,12 @@
 use crate::agent::{AgentDevice, AgentSwitch};
 use crate::http_url::HttpUrl;
 use crate::image::Image;
+use crate::shared_volume::SharedVolume;
 use crate::words::*;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Images of one boot service, or deployments of one cloud. Bounds the snapshot: at 1 kB each, 1 MB.
+/// Images of one boot service, deployments of one cloud, or volumes of one shared provider. Bounds the snapshot: at 1 kB each, 1 MB.
 const IMAGES_MAX: usize = 1000;
 /// Longest text for cloud-init, in bytes: what clouds take (Nova's limit is 65,535 in base 64).
 const USER_DATA_MAX: usize = 48 * 1024;
@@ -69,6 +70,8 @@ pub enum ProviderKind {
         /// Bearer token, sealed.
         token: Sealed,
     },
+    /// Volumes that every node can reach, and that nobody can revoke (`docs/drivers/shared.md`).
+    Shared { volumes: BTreeMap<VolumeId, SharedVolume> },
     /// An OpenStack cloud (`docs/openstack.md`).
     Openstack {
         /// Where its Keystone is, and who we are there.
@@ -274,6 +277,10 @@ enum ProviderDocument {
         ca: Option<String>,
         token: Sealed,
     },
+    Shared {
+        name: ProviderId,
+        volumes: BTreeMap<VolumeId, SharedVolume>,
+    },
     Openstack {
         name: ProviderId,
         keystone: String,
@@ -302,6 +309,7 @@ impl ProviderKind {
             | ProviderKind::Exec { .. }
             | ProviderKind::Agent(_)
             | ProviderKind::Iscsi { .. }
+            | ProviderKind::Shared { .. }
             | ProviderKind::Openstack { .. } => None,
         }
     }
@@ -311,6 +319,12 @@ impl ProviderKind {
         match self {
             ProviderKind::Rack { .. } => Ok(()),
             ProviderKind::Agent(switch) => switch.check(),
+            ProviderKind::Shared { volumes } if volumes.len() > IMAGES_MAX => {
+                Err(format!("more than {IMAGES_MAX} volumes; describe another provider"))
+            }
+            ProviderKind::Shared { volumes } => volumes
+                .iter()
+                .try_for_each(|(name, volume)| volume.check().map_err(|why| format!("volume {name}: {why}"))),
             ProviderKind::Boot { urls, images } => {
                 if !(1..=LIST_MAX).contains(&urls.len()) {
                     return Err(format!("urls must list 1 to {LIST_MAX} members' boot services"));
@@ -368,6 +382,16 @@ impl ProviderKind {
         if let ProviderKind::Agent(switch) = self { Some(&switch.device) } else { None }
     }
 
+    /// Its volumes, if every node can reach them. A failover then has nothing to revoke or attach.
+    pub fn shared_volumes(&self) -> Option<&BTreeMap<VolumeId, SharedVolume>> {
+        if let ProviderKind::Shared { volumes } = self { Some(volumes) } else { None }
+    }
+
+    /// True if a holder can find its volumes.
+    pub fn can_be_mounted(&self) -> bool {
+        matches!(self, ProviderKind::Shared { .. } | ProviderKind::Iscsi { .. })
+    }
+
     /// True if it can create volumes, and restore them from snapshots.
     pub fn manages_volumes(&self) -> bool {
         matches!(self, ProviderKind::Iscsi { .. } | ProviderKind::Openstack { .. })
@@ -377,7 +401,7 @@ impl ProviderKind {
         match self {
             ProviderKind::Rack { token, .. } => Some(token),
             ProviderKind::Ovsdb { tls, .. } => tls.as_ref().map(|tls| &tls.key),
-            ProviderKind::Boot { .. } | ProviderKind::Agent(_) => None,
+            ProviderKind::Boot { .. } | ProviderKind::Agent(_) | ProviderKind::Shared { .. } => None,
             ProviderKind::Exec { secret, .. } => secret.as_ref(),
             ProviderKind::Iscsi { token, .. } => Some(token),
             ProviderKind::Openstack { secret, .. } => Some(secret),
@@ -388,7 +412,7 @@ impl ProviderKind {
         match self {
             ProviderKind::Rack { token, .. } => Some(token),
             ProviderKind::Ovsdb { tls, .. } => tls.as_mut().map(|tls| &mut tls.key),
-            ProviderKind::Boot { .. } | ProviderKind::Agent(_) => None,
+            ProviderKind::Boot { .. } | ProviderKind::Agent(_) | ProviderKind::Shared { .. } => None,
             ProviderKind::Exec { secret, .. } => secret.as_mut(),
             ProviderKind::Iscsi { token, .. } => Some(token),
             ProviderKind::Openstack { secret, .. } => Some(secret),
@@ -402,6 +426,9 @@ impl From<ProviderDocument> for Provider {
             ProviderDocument::Agent { name, agent, parameters, secrets, vlan, tagged } => {
                 let device = AgentDevice { agent, parameters, secrets };
                 Provider { name, kind: ProviderKind::Agent(AgentSwitch { device, vlan, tagged }) }
+            }
+            ProviderDocument::Shared { name, volumes } => {
+                Provider { name, kind: ProviderKind::Shared { volumes } }
             }
             ProviderDocument::Rack { name, url, token } => {
                 Provider { name, kind: ProviderKind::Rack { url, token } }
@@ -443,6 +470,7 @@ impl From<Provider> for ProviderDocument {
                 let AgentDevice { agent, parameters, secrets } = device;
                 ProviderDocument::Agent { name, agent, parameters, secrets, vlan, tagged }
             }
+            ProviderKind::Shared { volumes } => ProviderDocument::Shared { name, volumes },
             ProviderKind::Rack { url, token } => ProviderDocument::Rack { name, url, token },
             ProviderKind::Ovsdb { url, park_vlan, tls } => {
                 ProviderDocument::Ovsdb { name, url, park_vlan, tls }

@@ -26,6 +26,14 @@ impl SharedVolume {
             (_, _) => Ok(()),
         }
     }
+
+    /// True if both name the same storage, perhaps by another way.
+    pub fn is_same_as(&self, other: &SharedVolume) -> bool {
+        match self.wwid.as_ref().zip(other.wwid.as_ref()) {
+            Some((own, other)) => own.canonical() == other.canonical(),
+            None => self.url == other.url,
+        }
+    }
 }
 
 checked_text!(

@@ -183,6 +183,8 @@ fn node(add: &NewNode, device: FenceDevice) -> Result<Node, Failure> {
         initiator: add.initiator.clone(),
         probe: Probe { tcp, icmp: add.address.map(|ip| ip.to_string()), ..Probe::default() },
         agent_key: None,
+        links: BTreeMap::new(),
+        member: None,
         capabilities: policies::Capabilities::default(),
     })
 }

@@ -18,7 +18,7 @@ use axum::{Json, Router, middleware};
 use ha_agent::disk::talk::Question;
 use ha_agent::key::Key;
 use ha_agent::sealed::DISKS;
-use policies::{BootRole, Epoch, Mac, NodeId, ProviderId, VolumeLogin};
+use policies::{BootRole, Epoch, Mac, NodeId, ProviderId, Volume, VolumeLogin};
 use provisioning::ipxe;
 use raft_store::BarrierError;
 use serde::{Deserialize, Serialize};
@@ -163,16 +163,8 @@ async fn guard(
     Path(node): Path<NodeId>,
     body: Bytes,
 ) -> Result<Vec<u8>, Problem> {
-    let sealed = state.store.read(|it| it.nodes.get(&node)?.node.agent_key.clone());
-    let text = sealed.and_then(|sealed| state.seal.open(Secret::AgentKey(&node), &sealed).ok());
-    let key = text.and_then(|text| std::str::from_utf8(&text).ok()?.parse::<Key>().ok());
-    let Some((question, reply)) = key.and_then(|key| DISKS.read_request(&body, key)) else {
-        let error = format!("the request is not signed with the agent key of {node}");
-        return Err(Problem::bad_request(
-            error,
-            format!("give it a new key with `hactl node join-code {node}`"),
-        ));
-    };
+    let request = agent_key(&state, &node).and_then(|key| DISKS.read_request(&body, key));
+    let (question, reply) = request.ok_or_else(|| wrong_key(&node))?;
     let answer = match question {
         Question::Orders(report) => {
             let answer = crate::disks::answer(&state.store, &node, report).await;
@@ -180,20 +172,33 @@ async fn guard(
         }
         Question::Login => {
             leads(&state).await?;
-            reply.with(&login(&state, &node).await)
+            reply.with(&match state.store.read(|state| state.disk_volume(&node).cloned()) {
+                Some(volume) => login(&state, &node, volume).await,
+                None => Err(format!("{node} has no volume for a local disk")),
+            })
         }
     };
     answer.map_err(|error| Problem::broken(error.to_string()))
 }
 
-/// How the node logs in to the copy of its disk.
-async fn login(state: &ApiState, node: &NodeId) -> Result<VolumeLogin, String> {
-    let found = state.store.read(|state| {
-        let volume = state.disk_volume(node)?;
-        let holder = state.nodes.get(node)?.node.known_to(state.providers.get(&volume.provider)?)?;
-        Some((volume.clone(), holder.to_owned()))
+pub(super) fn agent_key(state: &ApiState, node: &NodeId) -> Option<Key> {
+    let sealed = state.store.read(|it| it.nodes.get(node)?.node.agent_key.clone())?;
+    let text = state.seal.open(Secret::AgentKey(node), &sealed).ok()?;
+    std::str::from_utf8(&text).ok()?.parse().ok()
+}
+
+pub(super) fn wrong_key(node: &NodeId) -> Problem {
+    let error = format!("the request is not signed with the agent key of {node}");
+    Problem::bad_request(error, format!("give it a new key with `hactl node join-code {node}`"))
+}
+
+/// How the node logs in to a volume.
+pub(super) async fn login(state: &ApiState, node: &NodeId, volume: Volume) -> Result<VolumeLogin, String> {
+    let holder = state.store.read(|state| {
+        state.nodes.get(node)?.node.known_to(state.providers.get(&volume.provider)?).map(str::to_owned)
     });
-    let (volume, holder) = found.ok_or_else(|| format!("{node} has no volume for a local disk"))?;
+    let holder = holder
+        .ok_or_else(|| format!("{} cannot identify {node}; set the node's `initiator`", volume.provider))?;
     let deadline = Instant::now() + crate::disks::STORAGE_MAX;
     let question = |answer| crate::runtime::Question::Login(volume, holder, deadline, answer);
     state.answer(question).await.map_err(|problem| problem.error)?

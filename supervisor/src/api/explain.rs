@@ -275,6 +275,7 @@ fn decided(plan: &Plan) -> Vec<Line> {
     lines.extend(shutdown.map(|time| Line::at(plan.at, format!("{from} has {time} to shut down first"))));
     lines.extend(match start {
         Start::PowerOn => None,
+        Start::Warm => Some(Line::at(plan.at, "warm spare: takes over without a boot")),
         Start::Kexec => Some(Line::at(plan.at, "hot spare: boots the instance's kernel with kexec")),
         Start::Deploy => {
             let told =

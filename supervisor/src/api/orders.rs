@@ -31,7 +31,7 @@ pub struct OrderLine {
 fn lines(facts: Facts<'_>) -> Vec<OrderLine> {
     let line = |(request, order): (Request, &policies::Order)| {
         let reasons = match &request {
-            Request::Evacuate(name) => facts.view.instances.get(name),
+            Request::Evacuate(name) | Request::Move(name) => facts.view.instances.get(name),
             Request::Drain(node) => {
                 facts.state.instance_on(node).and_then(|it| facts.view.instances.get(&it.instance.name))
             }
@@ -67,12 +67,13 @@ pub(super) async fn cancel(
 ) -> Result<Json<Committed>, Problem> {
     let request = match kind.as_str() {
         "evacuate" => Request::Evacuate(parse(&name)?),
+        "move" => Request::Move(parse(&name)?),
         "drain" => Request::Drain(parse(&name)?),
         "fence" => Request::Fence(parse(&name)?),
         "release" => Request::Release(parse(&name)?),
         _ => {
             let error = format!("{kind:?} is not a kind of order");
-            return Err(Problem::bad_request(error, "use evacuate, drain, fence or release"));
+            return Err(Problem::bad_request(error, "use evacuate, move, drain, fence or release"));
         }
     };
     order.propose(|reason| Command::Withdraw { request, reason }).await.map_err(|mut problem| {

@@ -62,6 +62,7 @@ fn moved(order: LogIndex, detail: &InstanceDetail, plans: &[FailoverDetail]) -> 
             let spare = last.plan.decision.spare.as_ref();
             Done(with(lines, spare.map(|spare| format!("{name} runs on {spare}"))))
         }
+        Phase::Failed => Ended(lines, format!("{name} has moved, but its service does not start")),
         Phase::Cancelled => Ended(lines, format!("failover {} was cancelled", last.plan.id)),
         Phase::Reserved
         | Phase::Stopping
@@ -83,7 +84,7 @@ pub fn fence(order: LogIndex, detail: &NodeDetail, plans: &[FailoverDetail]) -> 
         };
     };
     match last.plan.phase {
-        Phase::Moving | Phase::Starting | Phase::Done | Phase::Replaced => {
+        Phase::Moving | Phase::Starting | Phase::Done | Phase::Replaced | Phase::Failed => {
             let proof = last.plan.proof.as_ref().map(|proof| format!(": {proof}")).unwrap_or_default();
             Done(with(lines, [format!("{name} is fenced{proof}")]))
         }

@@ -65,6 +65,9 @@ impl Facts<'_> {
                 }
                 ProviderKind::Agent(switch) => ("agent", switch.device.place()),
                 ProviderKind::Exec { program, .. } => ("exec", program.to_string()),
+                ProviderKind::Shared { volumes } => {
+                    ("shared", policies::plural::counted(volumes.len(), "volume"))
+                }
                 ProviderKind::Iscsi { url, .. } => ("iscsi", place(url)),
                 ProviderKind::Openstack { cloud, .. } => ("openstack", place(&cloud.keystone)),
             };

@@ -183,6 +183,7 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Cordon { .. }
         | Command::Maintain { .. }
         | Command::Pause { .. }
+        | Command::Move { .. }
         | Command::Drain { .. }
         | Command::Fence { .. }
         | Command::ConfirmOff { .. }
@@ -342,6 +343,9 @@ pub(super) fn without_others(reason: Waiting) -> Waiting {
         | Waiting::IsolationUnproven { .. }
         | Waiting::OldNodeOn { .. }
         | Waiting::StillRunning { .. }
+        | Waiting::ServiceStopping { .. }
+        | Waiting::ServiceStarting { .. }
+        | Waiting::HeldElsewhere { .. }
         | Waiting::PowerProofMissing { .. }
         | Waiting::NothingToIsolate { .. }
         | Waiting::InFlight { .. }

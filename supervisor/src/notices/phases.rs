@@ -42,6 +42,7 @@ impl Entered {
             Phase::Reserved => "HaFailoverStarted",
             Phase::Done => "HaFailoverDone",
             Phase::Replaced => "HaFailoverReplaced",
+            Phase::Failed => "HaFailoverFailed",
             Phase::Cancelled => "HaFailoverCancelled",
             Phase::Stopping | Phase::Fencing | Phase::Moving | Phase::Starting => return None,
         };
@@ -66,6 +67,7 @@ fn sentence(plan: &Plan, phase: Phase, at: Wall) -> String {
         (Phase::Done, Some((instance, spare))) => format!("{instance} runs on {spare} after {took}"),
         (Phase::Moving | Phase::Starting | Phase::Done, None) => format!("{from} is fenced after {took}"),
         (Phase::Replaced, _) => format!("abandoned after {took}; another failover takes over"),
+        (Phase::Failed, _) => format!("the service does not start on the spare, after {took}"),
         (Phase::Cancelled, _) => format!("cancelled; {from} was not fenced"),
     }
 }

@@ -1,7 +1,10 @@
 //! Carries out what the engine wants. An output has all that is needed: nothing here looks at the engine or its state.
 
 use super::*;
-use policies::{FenceLevel, Step, WatchedBy};
+use policies::{FenceLevel, Probe, Step, WatchedBy};
+
+/// For the answer of a service whose node has an agent.
+const HTTP_PROBE_MAX: Duration = Duration::from_secs(3);
 
 impl<O: Outside> Loop<O> {
     pub(super) fn carry_out(&mut self, output: Output) {
@@ -29,6 +32,14 @@ impl<O: Outside> Loop<O> {
             Output::Ask(ask) => {
                 self.asks.push(ask.node.clone(), ask.urgent, (ask, clock::mono()));
                 self.begin_probes();
+            }
+            Output::ProbeHttp { node, url } => {
+                let (outside, probe) =
+                    (Arc::clone(&self.outside), Probe { http: Some(url), ..Probe::default() });
+                self.work(async move {
+                    let answers = outside.ask(&probe, About::Work, 1, HTTP_PROBE_MAX).await.answers();
+                    Some(Finding::Input(Input::HttpProbed { node, answers: answers.ok()? }))
+                });
             }
             Output::ReadPower(at) => self.read_power(&at),
             Output::ReadOutlets { at, ticket } => self.read_outlets(&at, ticket),

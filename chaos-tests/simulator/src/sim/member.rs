@@ -198,6 +198,7 @@ impl Body {
         let (_, questions) = mpsc::channel(1);
         let runtime = Runtime {
             questions,
+            reports: mpsc::channel(1).1,
             store: store.clone(),
             events: self.overhear(events),
             ears,

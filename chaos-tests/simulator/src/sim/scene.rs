@@ -73,6 +73,10 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> Inventory {
     let is_inside = script.mode == Mode::Inside;
     for (number, node) in (0..instances).zip(&documents.nodes) {
         documents.instances.push(Instance {
+            addresses: vec![],
+            mounts: vec![],
+            units: vec![],
+            check: None,
             name: name(&format!("i{number:02}")),
             node: node.name.clone(),
             policy: Some(name("sim")),
@@ -107,6 +111,8 @@ fn describe(seal: &Seal, node: &NodeId, key: &Key, number: u64, hot: bool) -> No
     let rack = number / 4;
     let password = sealed(seal, Secret::BmcPassword(node), b"password");
     Node {
+        links: Default::default(),
+        member: None,
         name: node.clone(),
         identity: Identity::default(),
         domains: BTreeMap::from([("rack".to_owned(), format!("r{rack}"))]),

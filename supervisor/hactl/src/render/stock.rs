@@ -52,6 +52,7 @@ pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
 
 fn takeover(LastTakeover { start, took }: LastTakeover) -> String {
     match start {
+        Start::Warm => format!("{} warm", length(took)),
         Start::Kexec => format!("{} hot", length(took)),
         Start::PowerOn | Start::PowerCycle => format!("{} cold", length(took)),
         Start::Deploy => format!("{} deployed", length(took)),

@@ -1,0 +1,148 @@
+//! What the leader learns about services, and commits when it changes: holders' reports, their silence, and `probe.http` of nodes
+//! that have an agent.
+
+use super::*;
+use vocabulary::HOLDER_POLL;
+
+/// Five polls. Lower: an upgrade of the agent raises an alert. Higher: a spare that cannot take over is counted on for longer.
+const HOLDER_SILENT_AFTER: Millis = Millis(5 * HOLDER_POLL.0);
+/// Between two HTTP probes. No failover depends on them.
+const HTTP_EVERY: Millis = Millis(5_000);
+
+/// Lost with the leadership.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Services {
+    /// Boot, sequence and `seen` of each holder's newest report.
+    newest: BTreeMap<NodeId, (BootId, u64, LogIndex)>,
+    /// Reports that the log may not have yet.
+    reports: BTreeMap<NodeId, HolderReport>,
+    silent_at: Schedule,
+    silent: BTreeSet<NodeId>,
+    probe_at: Schedule,
+    /// Since when a node's probes have disagreed with the log.
+    disagrees: BTreeMap<NodeId, Mono>,
+    /// Results that the log may not have yet.
+    probed: BTreeMap<NodeId, bool>,
+}
+
+impl Engine {
+    /// Ignores a report that may be recorded or overtaken.
+    pub(super) fn holder_reported(&mut self, node: NodeId, report: HolderReport, now: Mono) {
+        let is_current = self.leads.is_some_and(|leader| report.seen.0 >= leader.0);
+        let is_newer =
+            self.services.newest.get(&node).is_none_or(|(boot, sequence, seen)| match *boot == report.boot {
+                true => report.sequence > *sequence,
+                false => report.seen >= *seen,
+            });
+        let is_valid = self.state.nodes.contains_key(&node) && report.status.check().is_ok();
+        if is_current && is_newer && is_valid {
+            self.services.newest.insert(node.clone(), (report.boot, report.sequence, report.seen));
+            self.services.silent.remove(&node);
+            self.services.silent_at.set(&node, Some(now + HOLDER_SILENT_AFTER));
+            self.services.reports.insert(node, report);
+        }
+    }
+
+    /// A node that has just started gets the whole time.
+    pub(super) fn await_holder(&mut self, node: &NodeId, now: Mono) {
+        if self.services.silent_at.contains(node) {
+            self.services.silent_at.set(node, Some(now + HOLDER_SILENT_AFTER));
+        }
+    }
+
+    /// A failure counts once it has lasted for `detection.gray_after`; an answer counts at once.
+    pub(super) fn http_probed(&mut self, node: NodeId, answers: bool, now: Mono) {
+        let record = self.state.nodes.get(&node).filter(|record| self.is_serving(record));
+        let Some((record, (_, policy))) = record.zip(self.state.policy_of_node(&node)) else {
+            self.services.disagrees.remove(&node);
+            return;
+        };
+        if answers == record.http_failing.is_none() {
+            self.services.disagrees.remove(&node);
+            return;
+        }
+        let since = *self.services.disagrees.entry(node.clone()).or_insert(now);
+        if answers || now.since(since) >= policy.policy.detection.gray_after {
+            self.services.disagrees.remove(&node);
+            self.services.probed.insert(node, answers);
+        }
+    }
+
+    fn is_serving(&self, record: &NodeRecord) -> bool {
+        matches!(record.state, NodeState::Active { .. })
+            && record.verdict == Verdict::Healthy
+            && self.state.plan_of_node(&record.node.name).is_none()
+    }
+
+    /// Starts the timers that a node's record needs.
+    pub(super) fn follow_services(&mut self, node: &NodeId, now: Mono) {
+        let Some(record) = self.state.nodes.get(node) else {
+            self.services.newest.remove(node);
+            return;
+        };
+        if record.holder.is_some() && !record.has_silent_holder() && !self.services.silent_at.contains(node) {
+            self.services.silent_at.set(node, Some(now + HOLDER_SILENT_AFTER));
+        }
+        if service_url(record).is_some() && !self.services.probe_at.contains(node) {
+            self.services.probe_at.set(node, Some(now + crate::readiness::spread(node.as_str(), HTTP_EVERY)));
+        }
+    }
+
+    /// Starts the probes that are due, and returns what the log lacks.
+    pub(super) fn service_news(
+        &mut self,
+        leader: LeaderEpoch,
+        now: Mono,
+        outputs: &mut Vec<Output>,
+    ) -> Vec<Command> {
+        let (state, services) = (&self.state, &mut self.services);
+        if state.level < Level::SERVICES {
+            return vec![];
+        }
+        for node in services.probe_at.take_due(now) {
+            let Some(url) = state.nodes.get(&node).and_then(service_url) else { continue };
+            services.probe_at.set(&node, Some(now + HTTP_EVERY));
+            outputs.push(Output::ProbeHttp { node, url: url.clone() });
+        }
+        for node in services.silent_at.take_due(now) {
+            // The holder of a node that is off is not missed.
+            match (state.nodes.contains_key(&node), self.memory.is_heard(&node, now)) {
+                (true, true) => drop(services.silent.insert(node)),
+                (true, false) => services.silent_at.set(&node, Some(now + HOLDER_SILENT_AFTER)),
+                (false, _) => {}
+            }
+        }
+        services.reports.retain(|node, report| state.is_holder_news(node, report));
+        let record = |node: &NodeId| state.nodes.get(node);
+        services
+            .silent
+            .retain(|node| record(node).is_some_and(|it| it.holder.is_some() && !it.has_silent_holder()));
+        services
+            .probed
+            .retain(|node, answers| record(node).is_some_and(|it| *answers != it.http_failing.is_none()));
+        let ahead = services.reports.iter().find(|(_, report)| state.is_behind(&report.status));
+        if let Some((node, _)) = ahead.filter(|_| state.unverified().is_none()) {
+            let reason = format!(
+                "{node} holds an instance that it was never given; the members' data may be an old copy"
+            );
+            return vec![Command::Distrust { reason }];
+        }
+        let reports = services.reports.iter().map(|(node, HolderReport { seen, status, .. })| Step::Holder {
+            node: node.clone(),
+            seen: *seen,
+            status: Box::new(status.clone()),
+        });
+        let silent = services.silent.iter().map(|node| Step::HolderSilent { node: node.clone() });
+        let probed = services
+            .probed
+            .iter()
+            .map(|(node, answers)| Step::HttpProbed { node: node.clone(), answers: *answers });
+        reports.chain(silent).chain(probed).map(|step| Command::Lead { leader, step }).collect()
+    }
+}
+
+/// Without an agent, `probe.http` is the node's heartbeat instead.
+fn service_url(record: &NodeRecord) -> Option<&HttpUrl> {
+    let is_watched = record.node.agent_key.is_some() && matches!(record.state, NodeState::Active { .. });
+    record.node.probe.http.as_ref().filter(|_| is_watched)
+}

@@ -1,0 +1,109 @@
+//! Volumes and addresses that a node may still have although no instance gives them to it: the instance was changed or deleted.
+//!
+//! No other node gets them until this one has reported that they are gone, or has been powered off.
+
+use crate::apply::instance_key;
+use crate::command::Rejected;
+use crate::state::{ClusterState, InstanceRecord, Leftovers, NodeRecord, NodeState};
+use crate::waiting::Waiting;
+use core::net::IpAddr;
+use std::collections::BTreeSet;
+use vocabulary::{Holding, Instance, LogIndex, NodeId, Volume};
+
+type Parts = (BTreeSet<Volume>, BTreeSet<IpAddr>);
+
+fn parts(instance: &Instance) -> Parts {
+    let volumes = instance.volumes.iter().filter(|_| instance.is_held());
+    (volumes.cloned().collect(), instance.addresses.iter().map(|it| it.address.ip).collect())
+}
+
+impl Leftovers {
+    /// The first of them that the instance has too.
+    fn shared_with(&self, instance: &Instance) -> Option<String> {
+        let volume = instance.volumes.iter().find(|it| self.volumes.contains(it));
+        let address =
+            || instance.addresses.iter().map(|it| it.address.ip).find(|it| self.addresses.contains(it));
+        volume.map(|it| format!("volume {}", it.volume)).or_else(|| Some(format!("address {}", address()?)))
+    }
+}
+
+impl NodeRecord {
+    /// What remains after a report. One that was made before the holder knew of the change clears nothing.
+    pub(crate) fn leftovers_after(
+        &self,
+        seen: LogIndex,
+        holding: Option<&Holding>,
+    ) -> Option<Box<Leftovers>> {
+        let mut left = self.leftovers.clone()?;
+        if seen >= left.since {
+            left.volumes.retain(|volume| holding.is_some_and(|it| it.volumes.contains(volume)));
+            left.addresses.retain(|address| holding.is_some_and(|it| it.addresses.contains(address)));
+        }
+        (!left.volumes.is_empty() || !left.addresses.is_empty()).then_some(left)
+    }
+
+    /// For a node that is known to have nothing.
+    pub(crate) fn forget_holding(&mut self) {
+        self.leftovers = None;
+        if let Some(holder) = &mut self.holder {
+            holder.status.holding = None;
+        }
+    }
+}
+
+impl ClusterState {
+    /// Call it after `old`, which was on the node, has been changed or deleted.
+    pub(crate) fn note_removed_parts(&mut self, node: &NodeId, old: &Instance, since: LogIndex) {
+        self.add_leftovers(node, parts(old), since);
+    }
+
+    /// Notes what the node reports beyond its instance. A node that was fenced is covered by that proof.
+    pub(crate) fn note_foreign_parts(&mut self, node: &NodeId, since: LogIndex) {
+        let in_service =
+            |record: &&NodeRecord| matches!(record.state, NodeState::Spare | NodeState::Active { .. });
+        let Some(record) = self.nodes.get(node).filter(in_service) else { return };
+        let Some(Holding { volumes, addresses, .. }) = record.holding() else { return };
+        self.add_leftovers(node, (volumes.clone(), addresses.clone()), since);
+    }
+
+    fn add_leftovers(&mut self, node: &NodeId, (volumes, addresses): Parts, since: LogIndex) {
+        let (own_volumes, own_addresses) =
+            self.instance_on(node).map(|it| parts(&it.instance)).unwrap_or_default();
+        let (volumes, addresses) = (&volumes - &own_volumes, &addresses - &own_addresses);
+        if volumes.is_empty() && addresses.is_empty() {
+            return;
+        }
+        if let Some(record) = self.nodes.get_mut(node).filter(|record| record.holder.is_some()) {
+            let left = record.leftovers.get_or_insert_default();
+            left.since = since;
+            left.volumes.extend(volumes);
+            left.addresses.extend(addresses);
+        }
+    }
+
+    /// Why the instance's node may not take it yet.
+    pub(crate) fn held_elsewhere(&self, record: &InstanceRecord) -> Option<Waiting> {
+        held_by(self.nodes.restless(), record)
+    }
+
+    /// Refuses the description of an instance with something that another node may still have.
+    pub(crate) fn check_leftovers(&self, described: &[Instance]) -> Result<(), Rejected> {
+        let nodes = Vec::from_iter(self.nodes.values().filter(|record| record.leftovers.is_some()));
+        for record in described.iter().filter_map(|it| self.instances.get(&it.name)) {
+            if let Some(why) = held_by(nodes.iter().copied(), record) {
+                let why = format!(
+                    "{why}. To move it between instances, remove it in one step and add it in the next"
+                );
+                return Err(Rejected::InUse { what: instance_key(&record.instance.name), why });
+            }
+        }
+        Ok(())
+    }
+}
+
+fn held_by<'a>(nodes: impl Iterator<Item = &'a NodeRecord>, record: &InstanceRecord) -> Option<Waiting> {
+    nodes.filter(|other| other.node.name != record.node).find_map(|other| {
+        let what = other.leftovers.as_ref()?.shared_with(&record.instance)?;
+        Some(Waiting::HeldElsewhere { node: other.node.name.clone(), what })
+    })
+}

@@ -1,0 +1,133 @@
+//! Whether an instance's service runs, as far as the cluster knows. Status, metrics and the console only render this.
+
+use crate::plan::Verdict;
+use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use vocabulary::{Epoch, ServiceState, Wall};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Condition {
+    Starting,
+    Running,
+    Restarting,
+    Failed,
+    Stopping,
+    /// Nobody reports on it.
+    Unknown,
+}
+
+impl Condition {
+    pub const ALL: [Condition; 6] = [
+        Condition::Starting,
+        Condition::Running,
+        Condition::Restarting,
+        Condition::Failed,
+        Condition::Stopping,
+        Condition::Unknown,
+    ];
+}
+
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Condition::Starting => "starting",
+            Condition::Running => "running",
+            Condition::Restarting => "restarting",
+            Condition::Failed => "failed",
+            Condition::Stopping => "stopping",
+            Condition::Unknown => "unknown",
+        })
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceHealth {
+    pub condition: Condition,
+    /// Since when it is in this condition, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Wall>,
+    /// What is wrong with the service or its holder. `None` also if its node is down, which is reported as such.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trouble: Option<String>,
+    /// What works, but will hurt in a failover.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+impl ServiceHealth {
+    fn new(condition: Condition, trouble: Option<String>) -> Self {
+        ServiceHealth { condition, since: None, trouble, warnings: vec![] }
+    }
+}
+
+impl fmt::Display for ServiceHealth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.condition)?;
+        self.trouble.iter().try_for_each(|trouble| write!(f, ": {trouble}"))
+    }
+}
+
+impl ClusterState {
+    /// `None` for an instance that is not held, unless its node's `probe.http` fails.
+    pub fn service_health(&self, record: &InstanceRecord) -> Option<ServiceHealth> {
+        let home = self.nodes.get(&record.node)?;
+        let is_up =
+            matches!(home.state, NodeState::Active { .. }) && !matches!(home.verdict, Verdict::Failed(_));
+        let held = record.instance.is_held().then(|| match is_up {
+            true => self.reported_health(record, home),
+            false => ServiceHealth::new(Condition::Unknown, None),
+        });
+        let runs = held.as_ref().is_none_or(|health| health.condition == Condition::Running);
+        match home.http_failing.zip(home.node.probe.http.as_ref()).filter(|_| is_up && runs) {
+            Some((since, url)) => {
+                let trouble = format!("probe.http {url} gives no answer, or a status of 500 or more");
+                Some(ServiceHealth {
+                    since: Some(since),
+                    ..ServiceHealth::new(Condition::Failed, Some(trouble))
+                })
+            }
+            None => held,
+        }
+    }
+
+    fn reported_health(&self, record: &InstanceRecord, home: &NodeRecord) -> ServiceHealth {
+        let node = &record.node;
+        let unknown = |trouble| ServiceHealth::new(Condition::Unknown, Some(trouble));
+        let Some(holder) = &home.holder else {
+            return unknown(format!(
+                "no holder has reported from {node}; set it up with `ha-agent join`, and open TCP 7301 to the members"
+            ));
+        };
+        if holder.is_silent {
+            return unknown(format!(
+                "the holder of {node} is silent; see `systemctl status ha-agent-hold` there"
+            ));
+        }
+        let Some(holding) = home.holding_of(record) else {
+            let old = || home.holding()?.state.trouble().map(str::to_owned);
+            let trouble = self.held_elsewhere(record).map(|why| why.to_string()).or_else(old);
+            return ServiceHealth::new(Condition::Starting, trouble);
+        };
+        let condition = match holding.state {
+            ServiceState::Starting { .. } => Condition::Starting,
+            ServiceState::Running => Condition::Running,
+            ServiceState::Restarting { .. } => Condition::Restarting,
+            ServiceState::Failed { .. } => Condition::Failed,
+            ServiceState::Stopping { .. } => Condition::Stopping,
+        };
+        let trouble = holding.state.trouble().map(str::to_owned);
+        ServiceHealth { condition, since: Some(holder.since), trouble, warnings: holding.warnings.clone() }
+    }
+
+    /// The epoch that the node's heartbeats must carry, if they are all that tells whether it still has its instance: its holder
+    /// had taken it, and is silent. After a reboot they carry none.
+    pub(crate) fn expected_epoch(&self, home: &NodeRecord) -> Option<Epoch> {
+        let record = self
+            .instance_on(&home.node.name)
+            .filter(|it| it.instance.is_held() && home.has_silent_holder())?;
+        let holding = home.holding_of(record)?;
+        (holding.state == ServiceState::Running).then_some(holding.epoch)
+    }
+}
