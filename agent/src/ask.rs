@@ -1,5 +1,6 @@
 //! What the arguments of the agent's process ask for.
 
+use crate::config::HoldConfig;
 use crate::join::{Code, exchange::Join, install::Install};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,18 +11,22 @@ Sends this node's heartbeats to the failover supervisor.
 
 Usage:
   ha-agent join NODE --members IP:PORT,... --code CODE
-                                           get a key, write /etc/ha-agent and start the service;
+                                           get a key, write /etc/ha-agent and start the services;
                                            `hactl node add` and `hactl node join-code` print this command
+      --allow-unit UNIT                    let the cluster start UNIT here, and nobody else; may be repeated
+      --allow-path PATH                    let the cluster mount volumes at or below PATH; may be repeated
       --dir DIR                            write the files to DIR and start nothing
       --uuid UUID|none                     compare this with the BMC's GUID instead of the SMBIOS UUID
       --timeout TIME                       how long to wait for the members (default: 30s)
   ha-agent run --config FILE               send heartbeats; on SIGTERM or SIGINT report a shutdown and exit,
                                            on SIGHUP exit without reporting one
+  ha-agent hold --config FILE              mount the volumes, add the addresses and start the units of this node's instance;
+                                           needs root and [hold] in FILE; exiting leaves the service running
   ha-agent spare --config FILE             run as a hot spare: wait for an instance, then boot its kernel with kexec;
                                            needs boot_services in FILE
   ha-agent gasp --panic --config FILE      report a kernel panic (for a crash kernel's hook)
   ha-agent gasp --shutdown --config FILE   report that the system is shutting down
-  ha-agent check --config FILE             check the configuration and its watchdog devices, send nothing
+  ha-agent check --config FILE             check the configuration, its watchdog devices and [hold], send nothing
   ha-agent disk enable [--config FILE]     mirror the system disk onto a volume from the next restart on; needs [disk] in FILE
   ha-agent disk disable                    stop that at the next restart
   ha-agent inventory                       print this node's hardware as a [node.capabilities] table
@@ -34,6 +39,7 @@ pub enum Ask {
     Version,
     Join(Install),
     Run(PathBuf),
+    Hold(PathBuf),
     Spare(PathBuf),
     Gasp(LastGasp, PathBuf),
     Check(PathBuf),
@@ -70,11 +76,13 @@ impl Ask {
                 "--config" => file = Some(PathBuf::from(rest.next().ok_or("--config needs a file")?)),
                 "--panic" => gasp = Some(LastGasp::Panic),
                 "--shutdown" => gasp = Some(LastGasp::Shutdown),
-                "run" | "spare" | "gasp" | "check" | "inventory" if verb.is_none() => verb = Some(argument),
+                "run" | "hold" | "spare" | "gasp" | "check" | "inventory" if verb.is_none() => {
+                    verb = Some(argument);
+                }
                 unknown => return Err(format!("unknown argument {unknown:?}")),
             }
         }
-        let verb = verb.ok_or("give a command: join, run, spare, gasp, check, disk or inventory")?;
+        let verb = verb.ok_or("give a command: join, run, hold, spare, gasp, check, disk or inventory")?;
         if verb == "inventory" {
             let alone = file.is_none() && gasp.is_none();
             return if alone { Ok(Ask::Inventory) } else { Err("inventory takes no other arguments".into()) };
@@ -82,6 +90,7 @@ impl Ask {
         let file = file.ok_or_else(|| format!("{verb} needs --config FILE"))?;
         match (verb, gasp) {
             ("run", None) => Ok(Ask::Run(file)),
+            ("hold", None) => Ok(Ask::Hold(file)),
             ("spare", None) => Ok(Ask::Spare(file)),
             ("check", None) => Ok(Ask::Check(file)),
             ("gasp", Some(why)) => Ok(Ask::Gasp(why, file)),
@@ -114,7 +123,7 @@ fn disk(words: &[&str]) -> Result<Ask, String> {
 fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Ask, String> {
     const NEEDS: &str = "join needs NODE, --members and --code; copy the whole command that hactl printed";
     let (mut node, mut members, mut code, mut dir, mut uuid) = (None, None, None, None, None);
-    let mut timeout = Millis::secs(30);
+    let (mut timeout, mut allowed) = (Millis::secs(30), HoldConfig::default());
     let is_uuid = |text: &str| text.len() <= 38 && text.bytes().filter(u8::is_ascii_hexdigit).count() == 32;
     while let Some(argument) = rest.next() {
         let mut value = || rest.next().ok_or_else(|| format!("{argument} needs a value"));
@@ -122,6 +131,17 @@ fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Ask, String> {
             "--help" | "-h" => return Ok(Ask::Help),
             "--members" => members = Some(value()?),
             "--code" => code = Some(value()?),
+            "--allow-unit" => allowed.units.push(
+                value()?
+                    .parse()
+                    .map_err(|_| "--allow-unit needs a unit's whole name, such as nginx.service")?,
+            ),
+            "--allow-path" => allowed.paths.push(
+                value()?
+                    .trim_end_matches('/')
+                    .parse()
+                    .map_err(|_| "--allow-path needs an absolute path, such as /srv/data")?,
+            ),
             "--dir" => dir = Some(PathBuf::from(value()?)),
             "--timeout" => timeout = value()?.parse().map_err(|_| "--timeout needs a time, such as 30s")?,
             "--uuid" => match value()? {
@@ -143,6 +163,7 @@ fn join<'a>(mut rest: impl Iterator<Item = &'a str>) -> Result<Ask, String> {
         join: Join { node, code, members, timeout: Duration::from_millis(timeout.0) },
         dir,
         uuid,
+        allowed,
     }))
 }
 
@@ -174,6 +195,8 @@ mod tests {
             ("join n1 --members sup-1:7301 --code ab", "IP:PORT"),
             ("join n1 --members 127.0.0.1:1 --code ab", "incomplete"),
             ("join n1 --uuid nome", "--uuid needs"),
+            ("join n1 --allow-unit nginx", "--allow-unit needs"),
+            ("join n1 --allow-path /", "--allow-path needs"),
             ("run", "run needs --config FILE"),
             ("run --config", "--config needs a file"),
             ("run --conf /c", "\"--conf\""),

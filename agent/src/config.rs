@@ -3,11 +3,14 @@
 //! Why it exists: everything that can be wrong with the file is said here, with file, line and key.
 //! What it never does: no error repeats a line of the file, for the line may hold the key.
 
+mod hold;
 mod watchdog;
 
 use crate::disk::settings::DiskConfig;
 use crate::key::Key;
 use crate::wire::boot_id_of;
+pub use hold::HoldConfig;
+pub(crate) use hold::toml_list;
 use serde::{Deserialize, Deserializer};
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -28,6 +31,8 @@ pub const MEMBERS_MAX: usize = 16;
 /// Longest configuration, key, epoch or boot id file in bytes.
 pub const FILE_MAX: u64 = 65_536;
 
+/// The configuration that the systemd units name.
+const SYSTEM_FILE: &str = "/etc/ha-agent/agent.toml";
 const KERNEL_BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Debug)]
@@ -53,12 +58,13 @@ pub struct Config {
     pub boot_services: Vec<HttpUrl>,
     pub watchdog: Option<WatchdogConfig>,
     pub disk: Option<DiskConfig>,
+    pub hold: Option<HoldConfig>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum EpochSource {
     Fixed(Epoch),
-    /// From a file that the boot source writes and the agent reads again and again. No file: epoch 0, a spare.
+    /// From a file that the holder or the boot source writes and the agent reads again and again. No file: epoch 0, a spare.
     File(PathBuf),
 }
 
@@ -145,6 +151,7 @@ struct Raw {
     boot_services: Vec<HttpUrl>,
     watchdog: Option<watchdog::RawWatchdog>,
     disk: Option<DiskConfig>,
+    hold: Option<HoldConfig>,
 }
 
 fn key_from_hex<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Key>, D::Error> {
@@ -196,14 +203,7 @@ impl Config {
             (None, None) => return Err(whole("no key: set key = \"...\" or key_file = \"...\"".into())),
             (Some(_), Some(_)) => return Err(whole("both key and key_file are set; remove one".into())),
         };
-        let epoch = match (raw.epoch, raw.epoch_file) {
-            (Some(epoch), None) => EpochSource::Fixed(epoch),
-            (None, Some(path)) => EpochSource::File(path),
-            (None, None) => EpochSource::Fixed(Epoch(0)),
-            (Some(_), Some(_)) => {
-                return Err(whole("both epoch and epoch_file are set; remove one".into()));
-            }
-        };
+        let epoch = epoch_source(file, raw.epoch, raw.epoch_file, raw.hold.as_ref()).map_err(whole)?;
         let boot = match raw.boot_id {
             Some(text) => boot_id_of(&text),
             None => boot_id_of(&read(Path::new(KERNEL_BOOT_ID), "the kernel's boot id")?),
@@ -213,7 +213,7 @@ impl Config {
             node,
             key,
             key_file,
-            members_file: match file == Path::new("/etc/ha-agent/agent.toml") {
+            members_file: match file == Path::new(SYSTEM_FILE) {
                 true => PathBuf::from("/var/lib/ha-agent/members"),
                 false => file.with_extension("members"),
             },
@@ -226,7 +226,31 @@ impl Config {
             boot_services: raw.boot_services,
             watchdog,
             disk: raw.disk,
+            hold: raw.hold,
         })
+    }
+}
+
+fn epoch_source(
+    file: &Path,
+    epoch: Option<Epoch>,
+    epoch_file: Option<PathBuf>,
+    hold: Option<&HoldConfig>,
+) -> Result<EpochSource, String> {
+    let given = match (epoch, epoch_file) {
+        (Some(_), Some(_)) => return Err("both epoch and epoch_file are set; remove one".into()),
+        (epoch, epoch_file) => epoch.map(EpochSource::Fixed).or(epoch_file.map(EpochSource::File)),
+    };
+    match (given, hold.map(|it| EpochSource::File(it.epoch_file()))) {
+        (Some(given), Some(held)) if given != held => {
+            Err("with [hold], the holder sets the epoch; remove `epoch` and `epoch_file`, or [hold]".into())
+        }
+        (Some(source), _) | (None, Some(source)) => Ok(source),
+        // So that [hold] can be added while the agent runs.
+        (None, None) if file == Path::new(SYSTEM_FILE) => {
+            Ok(EpochSource::File(HoldConfig::default().epoch_file()))
+        }
+        (None, None) => Ok(EpochSource::Fixed(Epoch(0))),
     }
 }
 
@@ -367,6 +391,20 @@ mode = "age-of-file"
             let error = refused(&GOOD.replace(from, to));
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn the_holder_sets_the_epoch() {
+        let held = |file: &str| EpochSource::File(file.into());
+        let with = |top: &str, section: &str| format!("{top}\n{GOOD}\n[hold]\n{section}");
+        assert_eq!(read(&with("", "")).unwrap().epoch, held("/run/ha/epoch"));
+        assert_eq!(read(&with("epoch_file = '/r/epoch'", "run_dir = '/r'")).unwrap().epoch, held("/r/epoch"));
+        assert_eq!(epoch_source(Path::new(SYSTEM_FILE), None, None, None), Ok(held("/run/ha/epoch")));
+        for other in ["epoch = 1", "epoch_file = '/e'"] {
+            assert!(refused(&with(other, "")).contains("the holder sets the epoch"));
+        }
+        assert!(refused(&with("", "units = ['nginx']")).contains("write its whole name"));
+        assert!(refused(&with("", "paths = ['/']")).contains("is not a mount point"));
     }
 
     #[test]

@@ -1,5 +1,135 @@
-//! The holder: gives this node the volumes, addresses and units of its instance.
+//! `ha-agent hold`: makes this node have the instance that the leader orders, and no other.
+//!
+//! It connects and mounts the volumes, adds the addresses and starts the units, and undoes that in reverse. It never formats, and
+//! starts and mounts only what `[hold]` allows. It may be killed at any moment: the service runs on, and the next holder adopts it.
 
+mod addresses;
+mod admission;
+mod check;
+mod client;
+mod exchange;
+mod instance;
+mod lifecycle;
+mod mounts;
 pub mod network;
+mod owners;
 pub mod program;
+mod readiness;
+mod reconciler;
+mod record;
+mod run_dir;
 pub mod storage;
+mod systemd;
+mod task;
+mod unit_files;
+mod units;
+mod volumes;
+
+use crate::config::{Config, HoldConfig};
+use nix::time::{ClockId, clock_gettime};
+use reconciler::{Reconciler, TICK};
+use run_dir::RunDir;
+use std::convert::Infallible;
+use std::fmt;
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::Duration;
+use vocabulary::{Millis, Service, ServiceCheck, UnitName};
+
+/// Runs until the process is ended.
+///
+/// # Errors
+/// It cannot start.
+pub fn run(file: &Path, config: Config) -> Result<Infallible, String> {
+    // A thread that has died would leave the holder reporting a status that nobody updates.
+    let report_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report_panic(panic);
+        std::process::abort();
+    }));
+    let config = wait_for_section(file, config)?;
+    let run_dir = RunDir::lock(config.hold.clone().unwrap_or_default().run_dir())?;
+    say(format_args!("node {} {}: asking the members what to hold", config.node, config.boot));
+    Reconciler::new(file.to_owned(), config, run_dir)?.run()
+}
+
+/// A node without `[hold]` is unknown to the members as a holder. If it had the section before, it must still be able to release.
+fn wait_for_section(file: &Path, config: Config) -> Result<Config, String> {
+    let default = HoldConfig::default();
+    if config.hold.is_some() || run_dir::has_record(default.run_dir()) {
+        return Ok(config);
+    }
+    if unit_files::has_guards()? {
+        unit_files::set_guards(RunDir::lock(default.run_dir())?.path(), &[])?;
+    }
+    say(format_args!("{} has no section [hold]; waiting for one", file.display()));
+    let mut last_error = String::new();
+    loop {
+        std::thread::sleep(TICK);
+        match Config::read(file).map_err(|error| vocabulary::causes(&error)) {
+            Ok(config) if config.hold.is_some() => return Ok(config),
+            Err(error) if error != last_error => {
+                say(format_args!("{error}"));
+                last_error = error;
+            }
+            Ok(_) | Err(_) => {}
+        }
+    }
+}
+
+/// What `ha-agent check` prints about `[hold]`.
+///
+/// # Errors
+/// An allowed unit or path cannot be used.
+pub fn check_config(allowed: &HoldConfig) -> Result<String, String> {
+    let list = |names: Vec<&str>| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    let names = Vec::from_iter(allowed.units.iter().map(UnitName::as_str));
+    let paths = list(allowed.paths.iter().map(|it| it.as_str()).collect());
+    let mut text = format!("[hold] allows units: {}; paths: {paths}\n", list(names.clone()));
+    let units = systemd::show(names).unwrap_or_else(|error| {
+        text += &format!("warning: the units are not checked: {error}\n");
+        vec![]
+    });
+    for unit in units.iter().filter(|it| it.get("Type") == "oneshot") {
+        text += &format!(
+            "{} is a one-shot unit: it can be an instance's check, but not one of its units\n",
+            unit.name
+        );
+    }
+    text.extend(
+        allowed.paths.iter().filter_map(mounts::mounted_at_boot).map(|it| format!("warning: {it}\n")),
+    );
+    let symlinks = allowed.paths.iter().filter_map(admission::symlink_on_the_way);
+    match Vec::from_iter(units.iter().filter_map(admission::not_loaded).chain(symlinks)).as_slice() {
+        [] => Ok(text),
+        errors => Err(format!("[hold]: {}", errors.join(". "))),
+    }
+}
+
+fn units_and_check(service: &Service) -> impl Iterator<Item = &UnitName> {
+    let check = service.check.iter().filter_map(|check| match check {
+        ServiceCheck::Unit(unit) => Some(unit),
+        ServiceCheck::Tcp(_) | ServiceCheck::Http(_) => None,
+    });
+    service.units.iter().chain(check)
+}
+
+/// The time since boot, which a restarted holder continues.
+#[expect(clippy::expect_used, reason = "Linux has had this clock since 2.6.39")]
+fn now() -> Millis {
+    let time = Duration::from(clock_gettime(ClockId::CLOCK_BOOTTIME).expect("CLOCK_BOOTTIME is readable"));
+    Millis(u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+}
+
+/// Ends the process if there is no thread to be had; systemd starts it again.
+fn spawn(name: &str, work: impl FnOnce() + Send + 'static) {
+    if let Err(error) = std::thread::Builder::new().name(name.to_owned()).spawn(work) {
+        say(format_args!("cannot start a thread: {error}; check the system's memory and its limit on tasks"));
+        std::process::exit(1);
+    }
+}
+
+/// A line for the journal. If nobody takes it, the service matters more.
+fn say(line: fmt::Arguments<'_>) {
+    io::stderr().write_all(format!("ha-agent: {line}\n").as_bytes()).ok();
+}

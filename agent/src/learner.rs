@@ -31,11 +31,8 @@ impl Learner {
         if config.watchdog.is_some() {
             return None;
         }
-        let (file, key, mut bytes) = (config.members_file.clone(), config.key.clone(), vec![]);
-        // Without a valid file, the members teach it again.
-        let read =
-            File::open(&file).and_then(|file| file.take(ROSTER_BYTES_MAX as u64).read_to_end(&mut bytes));
-        let kept = read.ok().and_then(|_| Roster::verify(&bytes, &key)).unwrap_or_default();
+        let (file, key) = (config.members_file.clone(), config.key.clone());
+        let kept = read_roster(&file, &key);
         let (configured, heard) = (config.paths.iter().map(|it| it.members.clone()).collect(), kept.clone());
         Some(Learner { file, key, configured, kept, heard, has_news: false, writing: None })
     }
@@ -87,6 +84,13 @@ impl Learner {
             ),
         })
     }
+}
+
+/// Empty without a valid file: the members teach it again.
+pub(crate) fn read_roster(file: &Path, key: &Key) -> Roster {
+    let mut bytes = vec![];
+    let read = File::open(file).and_then(|file| file.take(ROSTER_BYTES_MAX as u64).read_to_end(&mut bytes));
+    read.ok().and_then(|_| Roster::verify(&bytes, key)).unwrap_or_default()
 }
 
 fn replace(file: &Path, bytes: &[u8]) -> io::Result<()> {

@@ -1,7 +1,7 @@
 //! The agent's process: reads its arguments, paces the heartbeats, says farewell.
 //!
 //! Why it exists: a small static binary that a node can run with nothing else installed.
-//! What it never does: `join` and `disk` aside, it does not fork, obey anybody but its signals and its boot service, or write anything but
+//! What it never does: `join`, `hold` and `disk` aside, it does not fork, obey anybody but its signals and its boot service, or write anything but
 //! lines on its standard error, and food for its watchdogs.
 
 use ha_agent::ask::{Ask, DiskVerb, HELP};
@@ -9,11 +9,11 @@ use ha_agent::beacon::Beacon;
 use ha_agent::config::{Config, EpochSource};
 use ha_agent::disk::{enable, guard::Guard, settings, start};
 use ha_agent::hardware::Hardware;
-use ha_agent::kexec;
 use ha_agent::standby::{self, News, Standby};
 use ha_agent::watchdog::{self, Watchdog};
 use ha_agent::watched::Watched;
 use ha_agent::wire::NodeTag;
+use ha_agent::{hold, kexec};
 use nix::sys::signal::{SigSet, Signal};
 use std::env::consts::ARCH;
 use std::error::Error;
@@ -38,6 +38,7 @@ fn main() -> ExitCode {
         Ok(Ask::Version) => print(concat!("ha-agent ", env!("CARGO_PKG_VERSION"), "\n")),
         Ok(Ask::Join(install)) => install.run(&mut io::stdout()).map_err(Into::into),
         Ok(Ask::Run(file)) => run(&file),
+        Ok(Ask::Hold(file)) => read(&file).and_then(|config| match hold::run(&file, config)? {}),
         Ok(Ask::Spare(file)) => spare(&file),
         Ok(Ask::Gasp(why, file)) => read(&file).and_then(|config| {
             farewell(&mut Beacon::new(config)?, why);
@@ -82,6 +83,9 @@ fn check(file: &Path) -> Result<(), Box<dyn Error>> {
         config.interval,
         config.paths.len(),
     ))?;
+    if let Some(allowed) = &config.hold {
+        print(&hold::check_config(allowed)?)?;
+    }
     let Some(config) = config.watchdog else { return Ok(()) };
     let caveats = watchdog::check(&config)?;
     print(&format!("{config}\n"))?;

@@ -1,19 +1,22 @@
-//! `ha-agent join` on a server: redeems the code, writes the key and the configuration, and starts the service.
+//! `ha-agent join` on a server: redeems the code, writes the key and the configuration, and starts the services.
 //!
-//! What can fail locally is tried before the code is used up. An existing configuration is never rewritten.
+//! What can fail locally is tried before the code is used up. An existing configuration is never changed, except that
+//! `[hold]` is appended on request.
 
 use super::exchange::{Exchange, Join};
-use crate::config::Config;
+use crate::config::{Config, HoldConfig};
 use crate::key::Key;
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use vocabulary::causes;
 
 /// Where the systemd unit looks.
 const SERVICE_DIR: &str = "/etc/ha-agent";
+const AGENT_UNIT: &str = "ha-agent";
+const HOLDER_UNIT: &str = "ha-agent-hold";
 const SMBIOS_UUID: &str = "/sys/class/dmi/id/product_uuid";
 
 #[derive(Debug, PartialEq, Eq)]
@@ -23,6 +26,8 @@ pub struct Install {
     pub dir: Option<PathBuf>,
     /// In place of the SMBIOS UUID; `Some(None)` skips the comparison.
     pub uuid: Option<Option<String>>,
+    /// From `--allow-unit` and `--allow-path`.
+    pub allowed: HoldConfig,
 }
 
 impl Install {
@@ -32,7 +37,9 @@ impl Install {
         let Join { node, members, .. } = &self.join;
         if self.dir.is_none() {
             let hint = "Install the package, or add `--dir /etc/ha-agent` and start the agent yourself";
-            systemctl("cat").map_err(|why| format!("{why}. {hint}"))?;
+            let needed = [Some(AGENT_UNIT), (!self.allowed.allows_nothing()).then_some(HOLDER_UNIT)];
+            let installed = needed.into_iter().flatten().try_for_each(|unit| systemctl("cat", unit));
+            installed.map_err(|why| format!("{why}. {hint}"))?;
         }
         let uuid = self.uuid.clone().map_or_else(smbios_uuid, Ok)?;
         let mut exchange = Exchange::open(&self.join, uuid)
@@ -48,13 +55,18 @@ impl Install {
             ),
         })?;
         if self.dir.is_some() {
-            return say(format!(
-                "Start the agent: ha-agent run --config {}",
-                dir.join("agent.toml").display()
-            ));
+            let file = dir.join("agent.toml");
+            if !self.allowed.allows_nothing() {
+                say(format!("Start the holder, as root: ha-agent hold --config {}", file.display()))?;
+            }
+            return say(format!("Start the agent: ha-agent run --config {}", file.display()));
         }
         let hint = "Check `journalctl -u ha-agent`, the addresses in agent.toml and the firewall. You need no new code";
-        systemctl("enable").and_then(|()| systemctl("restart")).map_err(|why| format!("{why}. {hint}"))?;
+        start(AGENT_UNIT).map_err(|why| format!("{why}. {hint}"))?;
+        if systemctl("cat", HOLDER_UNIT).is_ok() {
+            start(HOLDER_UNIT)
+                .map_err(|why| format!("{why}. Check `journalctl -u {HOLDER_UNIT}`. You need no new code"))?;
+        }
         let unheard = exchange.unheard_by(self.join.timeout)?;
         let heard = members.len() - unheard.len();
         say(format!("{heard} of {} members receive heartbeats from {node}.", members.len()))?;
@@ -79,7 +91,17 @@ impl Install {
         let (key_file, file, key) = (dir.join("key"), dir.join("agent.toml"), exchange.key());
         let mut staged = vec![Staged::new(&key_file, &key.to_hex(), 0o600).map_err(failed)?];
         let text = if file.exists() {
-            fs::read_to_string(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?
+            let unreadable = |error| format!("cannot read {}: {error}", file.display());
+            let mut text = fs::read_to_string(&file).map_err(unreadable)?;
+            if self.lacks_hold(&file, self.check(&file, &text, &key_file, &key)?.hold.as_ref())? {
+                text = format!("{text}\n{}", self.allowed.to_toml());
+                let target = fs::canonicalize(&file).map_err(unreadable)?;
+                let old = fs::metadata(&target).map_err(unreadable)?;
+                let new = Staged::new(&target, &text, old.mode() & 0o777).map_err(failed)?;
+                chown(&new.aside, Some(old.uid()), Some(old.gid())).map_err(failed)?;
+                staged.push(new);
+            }
+            text
         } else {
             let text = self.configuration(&key_file);
             staged.push(Staged::new(&file, &text, 0o644).map_err(failed)?);
@@ -96,19 +118,35 @@ impl Install {
         let members: Vec<String> = self.join.members.iter().map(ToString::to_string).collect();
         let (node, key_file) = (&self.join.node, toml::Value::from(key_file.display().to_string()));
         format!(
-            "node = \"{node}\"\nkey_file = {key_file}\n\n[[paths]]\nname = \"a\"\nmembers = {members:?}\n"
+            "node = \"{node}\"\nkey_file = {key_file}\n\n[[paths]]\nname = \"a\"\nmembers = {members:?}\n\n{}",
+            self.allowed.to_toml()
         )
     }
 
+    /// Whether `[hold]` is to be appended to an existing file.
+    fn lacks_hold(&self, file: &Path, present: Option<&HoldConfig>) -> Result<bool, String> {
+        let Some(present) = present else { return Ok(!self.allowed.allows_nothing()) };
+        let units = self.allowed.units.iter().filter(|it| !present.units.contains(it)).map(|it| it.as_str());
+        let paths = self.allowed.paths.iter().filter(|it| !present.allows_path(it)).map(|it| it.as_str());
+        match Vec::from_iter(units.chain(paths)).as_slice() {
+            [] => Ok(false),
+            missing => Err(format!(
+                "{} already has a section [hold], without {}. Add that there and run this again; the code is still valid",
+                file.display(),
+                missing.join(", ")
+            )),
+        }
+    }
+
     /// Whether an agent with this configuration would run as this node, with the new key.
-    fn check(&self, file: &Path, text: &str, key_file: &Path, key: &Key) -> Result<(), String> {
+    fn check(&self, file: &Path, text: &str, key_file: &Path, key: &Key) -> Result<Config, String> {
         let read = |named: &Path, what| match named == key_file {
             true => Ok(key.to_hex()),
             false => crate::config::read_bounded(named, what),
         };
         let config = Config::parse(file, text, read).map_err(|error| causes(&error))?;
         if config.node == self.join.node && config.key == *key {
-            return Ok(());
+            return Ok(config);
         }
         Err(format!(
             "{} names another node or key. If this machine is {}, delete the file, or correct `node` and set key_file = {key_file:?}",
@@ -151,11 +189,15 @@ fn smbios_uuid() -> Result<Option<String>, String> {
     }
 }
 
-fn systemctl(verb: &str) -> Result<(), String> {
-    let why = match Command::new("systemctl").args([verb, "ha-agent"]).output() {
+fn start(unit: &str) -> Result<(), String> {
+    systemctl("enable", unit).and_then(|()| systemctl("restart", unit))
+}
+
+fn systemctl(verb: &str, unit: &str) -> Result<(), String> {
+    let why = match Command::new("systemctl").args([verb, unit]).output() {
         Ok(output) if output.status.success() => return Ok(()),
         Ok(output) => String::from_utf8_lossy(&output.stderr).into_owned(),
         Err(error) => error.to_string(),
     };
-    Err(format!("`systemctl {verb} ha-agent` failed: {}", why.trim_end_matches(['.', '\n'])))
+    Err(format!("`systemctl {verb} {unit}` failed: {}", why.trim_end_matches(['.', '\n'])))
 }

@@ -8,6 +8,7 @@
 )]
 
 mod real {
+    mod hold;
     mod manual;
     mod process;
 }

@@ -1,0 +1,259 @@
+//! What the client's threads and the reconciler share: the order in force, and the status to report.
+//!
+//! One lock covers both, so that a report's `seen` and `status` always fit together.
+
+use super::now;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+use vocabulary::{
+    BootId, HolderAnswer, HolderOrder, HolderReport, HolderStatus, LACKS_MAX, LIST_MAX, LogIndex, Millis,
+    PREPARED_MAX, SENTENCE_MAX, ServiceState,
+};
+
+/// An order counts as confirmed for this long after the request that fetched it. It must cover two polls and an election.
+const CONFIRMED_FOR: Millis = Millis::secs(10);
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Order {
+    pub(super) tag: String,
+    pub(super) content: HolderOrder,
+}
+
+/// A poll, as it was sent.
+pub(super) struct Request {
+    pub(super) report: HolderReport,
+    pub(super) known: Option<Arc<Order>>,
+    sent: Instant,
+    sent_since_boot: Millis,
+}
+
+pub(super) struct Exchange {
+    boot: BootId,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    order: Option<Arc<Order>>,
+    seen: LogIndex,
+    /// When the answer with the index `seen` arrived.
+    seen_at: Option<Instant>,
+    /// When the last answer arrived that was followed by one with a lower index, as after the members' restore from a backup.
+    restored_at: Option<Instant>,
+    confirmed: Option<Millis>,
+    /// `None` until the reconciler has looked at the node.
+    status: Option<HolderStatus>,
+    sequence: u64,
+    is_woken: bool,
+}
+
+impl Exchange {
+    pub(super) fn new(boot: BootId) -> Exchange {
+        Exchange { boot, state: Mutex::default(), changed: Condvar::new() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        // A panic ends the process.
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The next request, as soon as there is a status other than `unless`.
+    pub(super) fn request(&self, unless: Option<&HolderStatus>) -> Request {
+        let waiting = |state: &mut State| state.status.is_none() || state.status.as_ref() == unless;
+        let mut state = self.changed.wait_while(self.lock(), waiting).unwrap_or_else(PoisonError::into_inner);
+        // The clock carries the sequence across restarts of the holder.
+        state.sequence = (state.sequence + 1).max(now().0 * 1000);
+        let status = state.status.clone().unwrap_or_default();
+        let report = HolderReport { boot: self.boot, sequence: state.sequence, seen: state.seen, status };
+        Request { report, known: state.order.clone(), sent: Instant::now(), sent_since_boot: now() }
+    }
+
+    /// Takes the answer to `request`, unless a newer one has overtaken it.
+    pub(super) fn accept(&self, request: &Request, answer: HolderAnswer) {
+        let HolderAnswer { index, tag, order } = answer;
+        let known = request.known.clone().filter(|known| known.tag == tag);
+        let Some(order) = order.map(|content| Arc::new(Order { tag, content })).or(known) else { return };
+        let mut state = self.lock();
+        let was_sent_before = |arrival: Option<Instant>| arrival.is_some_and(|it| request.sent <= it);
+        if was_sent_before(state.restored_at) || index < state.seen && was_sent_before(state.seen_at) {
+            return;
+        }
+        if index < state.seen {
+            state.restored_at = state.seen_at;
+        }
+        (state.seen, state.seen_at) = (index, Some(Instant::now()));
+        state.confirmed = state.confirmed.max(Some(request.sent_since_boot));
+        if state.order.as_ref() != Some(&order) {
+            let token = release_token(&order.content);
+            if let Some(status) = &mut state.status {
+                status.released = status.released.filter(|released| Some(*released) == token);
+            }
+            (state.order, state.is_woken) = (Some(order), true);
+            self.changed.notify_all();
+        }
+    }
+
+    pub(super) fn order(&self) -> Option<Arc<Order>> {
+        self.lock().order.clone()
+    }
+
+    /// True if `order` is in force, and a leader has said so lately.
+    pub(super) fn is_confirmed(&self, order: &Arc<Order>) -> bool {
+        let state = self.lock();
+        state.has(order) && state.confirmed.is_some_and(|at| now().0.saturating_sub(at.0) <= CONFIRMED_FOR.0)
+    }
+
+    pub(super) fn publish(&self, status: HolderStatus) {
+        self.set_status(&mut self.lock(), status);
+    }
+
+    /// Publishes only while `order` is in force. The holder announces this way what it is about to take.
+    pub(super) fn publish_under(&self, order: &Arc<Order>, status: HolderStatus) -> bool {
+        let mut state = self.lock();
+        let is_in_force = state.has(order);
+        if is_in_force {
+            self.set_status(&mut state, status);
+        }
+        is_in_force
+    }
+
+    fn set_status(&self, state: &mut State, mut status: HolderStatus) {
+        clip(&mut status);
+        let token = state.order.as_ref().and_then(|order| release_token(&order.content));
+        status.released = status.released.filter(|released| Some(*released) == token);
+        if state.status.as_ref() != Some(&status) {
+            state.status = Some(status);
+            self.changed.notify_all();
+        }
+    }
+
+    pub(super) fn wake(&self) {
+        self.lock().is_woken = true;
+        self.changed.notify_all();
+    }
+
+    /// Returns at a new order, at [`Exchange::wake`], or after `limit`.
+    pub(super) fn wait(&self, limit: Duration) {
+        let waited = self.changed.wait_timeout_while(self.lock(), limit, |state| !state.is_woken);
+        waited.unwrap_or_else(PoisonError::into_inner).0.is_woken = false;
+    }
+}
+
+impl State {
+    fn has(&self, order: &Arc<Order>) -> bool {
+        self.order.as_ref().is_some_and(|it| Arc::ptr_eq(it, order))
+    }
+}
+
+fn release_token(order: &HolderOrder) -> Option<LogIndex> {
+    match order {
+        HolderOrder::Release { token, .. } => *token,
+        HolderOrder::Hold(_) | HolderOrder::Wait { .. } => None,
+    }
+}
+
+/// Makes it pass [`HolderStatus::check`].
+fn clip(status: &mut HolderStatus) {
+    let clip_list = |list: &mut Vec<String>| {
+        list.truncate(LACKS_MAX);
+        list.iter_mut().for_each(clip_text);
+    };
+    status.prepared = std::mem::take(&mut status.prepared).into_iter().take(PREPARED_MAX).collect();
+    status.prepared.values_mut().for_each(|it| clip_list(&mut it.lacks));
+    let Some(holding) = &mut status.holding else { return };
+    clip_list(&mut holding.warnings);
+    holding.volumes = std::mem::take(&mut holding.volumes).into_iter().take(2 * LIST_MAX).collect();
+    holding.addresses = holding.addresses.iter().copied().take(2 * LIST_MAX).collect();
+    for ids in [&mut holding.owners.users, &mut holding.owners.groups] {
+        let fitting = std::mem::take(ids).into_iter().filter(|(name, _)| name.len() <= SENTENCE_MAX);
+        *ids = fitting.take(2 * LIST_MAX).collect();
+    }
+    match &mut holding.state {
+        ServiceState::Starting { trouble } | ServiceState::Stopping { trouble } => {
+            trouble.iter_mut().for_each(clip_text);
+        }
+        ServiceState::Restarting { why } | ServiceState::Failed { why } => clip_text(why),
+        ServiceState::Running => {}
+    }
+}
+
+/// Cuts out the middle, because a sentence ends with what to do.
+fn clip_text(text: &mut String) {
+    let chars = Vec::from_iter(text.chars().map(|it| if it.is_control() { ' ' } else { it }));
+    *text = match chars.len() > SENTENCE_MAX {
+        true => {
+            let tail = chars.iter().skip(chars.len() - SENTENCE_MAX / 2 + 3);
+            chars.iter().take(SENTENCE_MAX / 2).chain(&['.'; 3]).chain(tail).collect()
+        }
+        false => chars.into_iter().collect(),
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use vocabulary::Prepared;
+
+    fn exchange() -> Exchange {
+        let exchange = Exchange::new(BootId(1));
+        exchange.publish(HolderStatus::default());
+        exchange
+    }
+
+    /// A release whose token and tag are its index.
+    fn answer(index: u64) -> HolderAnswer {
+        let order = HolderOrder::Release { token: Some(LogIndex(index)), prepare: vec![] };
+        HolderAnswer { index: LogIndex(index), tag: index.to_string(), order: Some(order) }
+    }
+
+    #[test]
+    fn a_lower_index_counts_only_if_it_was_asked_for_afterwards() {
+        let exchange = exchange();
+        let [first, late, later] = [(); 3].map(|()| exchange.request(None));
+        exchange.accept(&first, answer(100));
+        exchange.accept(&late, answer(98));
+        assert_eq!(exchange.order().unwrap().tag, "100");
+        exchange.accept(&exchange.request(None), answer(5));
+        exchange.accept(&later, answer(99));
+        assert_eq!(exchange.order().unwrap().tag, "5");
+        assert_eq!(exchange.request(None).report.seen, LogIndex(5));
+    }
+
+    #[test]
+    fn an_answer_without_an_order_means_the_one_that_its_request_knew() {
+        let exchange = exchange();
+        exchange.accept(&exchange.request(None), answer(1));
+        let [a, b] = [(); 2].map(|()| exchange.request(None));
+        exchange.accept(&a, answer(2));
+        exchange.accept(&b, HolderAnswer { index: LogIndex(3), tag: "1".into(), order: None });
+        assert_eq!(exchange.order().unwrap().tag, "1");
+    }
+
+    #[test]
+    fn nothing_is_claimed_or_released_under_an_order_that_is_gone() {
+        let exchange = exchange();
+        exchange.accept(&exchange.request(None), answer(1));
+        let old = exchange.order().unwrap();
+        let released = HolderStatus { released: Some(LogIndex(1)), ..HolderStatus::default() };
+        assert!(exchange.publish_under(&old, released.clone()) && exchange.is_confirmed(&old));
+        assert_eq!(exchange.request(None).report.status, released);
+        exchange.accept(&exchange.request(None), answer(2));
+        assert_eq!(exchange.request(None).report.status.released, None);
+        assert!(!exchange.publish_under(&old, released.clone()) && !exchange.is_confirmed(&old));
+        exchange.publish(released);
+        assert_eq!(exchange.request(None).report.status.released, None);
+    }
+
+    #[test]
+    fn a_long_status_is_cut_to_the_limits_and_keeps_the_advice() {
+        let lacks = vec![format!("{}\n; do this", "ä".repeat(400)); 20];
+        let prepared =
+            (0..300).map(|n| (format!("i{n}").parse().unwrap(), Prepared { lacks: lacks.clone() }));
+        let exchange = exchange();
+        exchange.publish(HolderStatus { prepared: prepared.collect(), ..HolderStatus::default() });
+        let status = exchange.request(None).report.status;
+        assert_eq!(status.check(), Ok(()));
+        assert!(status.prepared.values().all(|it| it.lacks[0].ends_with("ä ; do this")));
+    }
+}

@@ -1,0 +1,309 @@
+//! One instance in one epoch on this node: accepts its description, and makes the node match it.
+//!
+//! Every step compares first, so taking, adopting, repairing and changing are the same code. To release is to match a description
+//! without parts.
+
+use super::exchange::Order;
+use super::lifecycle::Lifecycle;
+use super::mounts::{self, Found, Table};
+use super::network::Placed;
+use super::reconciler::{Node, TICK};
+use super::record::{Record, Stage, without_parts};
+use super::systemd::{self, Unit};
+use super::task::Task;
+use super::units::Watch;
+use super::{addresses, admission, now, say, unit_files, units_and_check};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use vocabulary::{Assignment, HolderStatus, Milestone, Owners, Service, ServiceState, Supervision};
+
+/// The pause after a step has failed; it doubles each time. Higher: a take-over waits longer after a short fault.
+const RETRY_MIN: Duration = Duration::from_millis(200);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
+pub(super) struct Instance {
+    pub(super) record: Record,
+    /// The order to hold it, if that is the one in force.
+    pub(super) order: Option<Arc<Order>>,
+    pub(super) probe: Option<Task<Result<(), String>>>,
+    pub(super) announced: Vec<Placed>,
+    pub(super) watch: Watch,
+    /// The service's units, if they and the check were just seen stopped and have no permit. Saves a take-over two requests.
+    pub(super) stopped_units: Option<Vec<Unit>>,
+    /// Its units, and those that they require.
+    related_units: Vec<String>,
+    /// When mounts and addresses are compared next.
+    due: Instant,
+    /// Of that comparison, in a row.
+    failures: u32,
+    /// Its volumes are mounted, and its units have their permits.
+    may_run: bool,
+    logged: String,
+}
+
+impl Instance {
+    pub(super) fn new(record: Record) -> Instance {
+        Instance {
+            record,
+            order: None,
+            probe: None,
+            announced: vec![],
+            watch: Watch::default(),
+            stopped_units: None,
+            related_units: vec![],
+            due: Instant::now(),
+            failures: 0,
+            may_run: false,
+            logged: String::new(),
+        }
+    }
+
+    fn status(&self) -> HolderStatus {
+        HolderStatus { holding: Some(self.record.holding()), ..HolderStatus::default() }
+    }
+
+    /// Reports and saves the record.
+    pub(super) fn commit(&mut self, node: &Node) -> Result<(), String> {
+        node.exchange.publish(self.status());
+        let Record { service, epoch, reached, .. } = &self.record;
+        let reached = reached.map(|it| format!(" ({it})")).unwrap_or_default();
+        let line = format!("{} in {epoch}{reached}: {}", service.instance, self.record.state());
+        if line != self.logged {
+            say(format_args!("{line}"));
+            self.logged = line;
+        }
+        node.run_dir.save(&self.record)
+    }
+
+    /// Takes over the description, or records why not. False if the order has been replaced meanwhile.
+    pub(super) fn accept(&mut self, node: &Node, order: &Arc<Order>, assignment: &Assignment) -> bool {
+        let ordered = Service { owners: Owners::default(), ..assignment.service.clone() };
+        self.record.supervision = assignment.supervision;
+        if matches!(self.record.stage, Stage::Taking | Stage::Holding) && ordered == self.record.service {
+            (self.record.ordered, self.record.refusal) = (ordered, None);
+            return true;
+        }
+        let units = self.admit(node, &ordered);
+        // The leader must know what the node may take before it takes any of it.
+        let mut status = self.status();
+        if let (Some(holding), Ok(_)) = (&mut status.holding, &units) {
+            holding.volumes.extend(ordered.mounts.iter().map(|it| it.volume()));
+            holding.addresses.extend(ordered.addresses.iter().map(|it| it.address.ip));
+            holding.state = ServiceState::Starting { trouble: None };
+        }
+        if units.is_ok() && !node.exchange.publish_under(order, status) {
+            return false;
+        }
+        self.record.ordered = ordered;
+        match units {
+            Ok(units) => self.change_to_ordered(units),
+            Err(refusal) => self.record.refusal = Some(refusal),
+        }
+        true
+    }
+
+    fn admit(&self, node: &Node, service: &Service) -> Result<Vec<Unit>, String> {
+        let refuse = |refusals: Vec<String>| refusals.into_iter().next().map_or(Ok(()), Err);
+        refuse(admission::not_allowed(node.allowed.as_ref(), service))?;
+        node.guards.clone()?;
+        let units = systemd::show(units_and_check(service).map(|it| it.as_str()))?;
+        refuse(admission::unusable(service, &units)).map(|()| units)
+    }
+
+    fn change_to_ordered(&mut self, mut units: Vec<Unit>) {
+        let record = &mut self.record;
+        self.related_units =
+            units.iter().flat_map(|it| it.list("Requires").chain([it.name.clone()])).collect();
+        if record.units.is_empty() && units.iter().all(Unit::is_stopped) {
+            units.truncate(record.ordered.units.len());
+            self.stopped_units = Some(units);
+        }
+        if record.stage == Stage::Releasing {
+            record.lifecycle = Lifecycle::new(now());
+        }
+        if record.ordered.check != record.service.check {
+            record.lifecycle.forget_check();
+        }
+        record.service = record.ordered.clone();
+        // Those that are no longer wanted come last, and so are stopped first.
+        let wanted = Vec::from_iter(units_and_check(&record.service).cloned());
+        record.units.retain(|it| !wanted.contains(it));
+        record.units.splice(0..0, wanted);
+        (record.stage, record.refusal) = (Stage::Taking, None);
+        record.trouble = Some(ServiceState::Starting { trouble: None });
+        (self.due, self.failures, self.watch.check) = (Instant::now(), 0, None);
+    }
+
+    /// Why `[hold]` no longer allows what the node has.
+    pub(super) fn forbidden(&self, node: &Node) -> Option<String> {
+        admission::not_allowed(node.allowed.as_ref(), &self.record.service).into_iter().next()
+    }
+
+    /// `None`: only observe.
+    pub(super) fn limits(&self, node: &Node) -> Option<Supervision> {
+        self.record.supervision.filter(|_| self.forbidden(node).is_none())
+    }
+
+    pub(super) fn is_ordered(&self, node: &Node) -> bool {
+        self.order.as_ref().is_some_and(|order| node.exchange.is_confirmed(order))
+    }
+
+    pub(super) fn is_repairing(&self) -> bool {
+        self.record.stage == Stage::Holding
+    }
+
+    /// Asked before each step that takes something.
+    pub(super) fn may_take(&self, node: &Node) -> Result<(), String> {
+        match self.forbidden(node) {
+            Some(why) => Err(why),
+            None if self.is_repairing() || self.is_ordered(node) => Ok(()),
+            None => Err("waiting for an order from the leader; see `hactl status`".to_owned()),
+        }
+    }
+
+    pub(super) fn may_repair(&self, node: &Node, why: &str) -> Result<(), String> {
+        match (self.forbidden(node), self.record.supervision) {
+            (Some(forbidden), _) => Err(format!("{why}, and {forbidden}")),
+            (None, None) => Err(format!("{why}; it is put back when the maintenance ends")),
+            (None, Some(_)) if systemd::is_shutting_down()? => Err("the system is shutting down".to_owned()),
+            (None, Some(_)) => Ok(()),
+        }
+    }
+
+    /// One round. Returns the time until the next.
+    pub(super) fn hold(&mut self, node: &Node) -> Duration {
+        let mut pause = TICK;
+        if self.record.stage != Stage::Refused && Instant::now() >= self.due {
+            let order = node.exchange.order();
+            let result = self.take(node);
+            self.probe = None;
+            match result {
+                Ok(()) => (self.record.trouble, self.failures, self.due) = (None, 0, Instant::now() + TICK),
+                // The next round follows the new order.
+                Err(_) if node.exchange.order() != order => return Duration::ZERO,
+                Err(_) if systemd::is_shutting_down() == Ok(true) => {
+                    (self.may_run, self.due) = (false, Instant::now() + TICK);
+                }
+                Err(why) => self.fail(node, why),
+            }
+        }
+        if self.may_run {
+            pause = self.supervise(node).unwrap_or_else(|error| {
+                node.complain(&error);
+                TICK
+            });
+        }
+        self.stopped_units = None;
+        if let Err(error) = self.commit(node) {
+            node.complain(&error);
+        }
+        match self.record.stage {
+            Stage::Refused => pause,
+            Stage::Taking | Stage::Holding | Stage::Releasing => {
+                pause.min(self.due.saturating_duration_since(Instant::now()))
+            }
+        }
+    }
+
+    fn fail(&mut self, node: &Node, why: String) {
+        self.due = Instant::now() + RETRY_MIN.saturating_mul(1 << self.failures.min(16)).min(RETRY_MAX);
+        self.failures = self.failures.saturating_add(1);
+        let was_failed = matches!(self.record.trouble, Some(ServiceState::Failed { .. }));
+        let is_within_budget =
+            self.limits(node).is_some_and(|it| !was_failed && self.failures <= it.restarts_max);
+        self.record.trouble = Some(match self.record.stage {
+            Stage::Holding if is_within_budget => ServiceState::Restarting { why },
+            Stage::Holding => ServiceState::Failed { why },
+            Stage::Refused | Stage::Taking => ServiceState::Starting { trouble: Some(why) },
+            Stage::Releasing => ServiceState::Stopping { trouble: Some(why) },
+        });
+    }
+
+    /// Everything but the start of the units.
+    fn take(&mut self, node: &Node) -> Result<(), String> {
+        self.may_run = false;
+        let paths = self.record.service.mounts.iter().map(|it| &it.mount.path);
+        self.record.warnings =
+            paths.filter_map(mounts::mounted_at_boot).chain(self.forbidden(node)).collect();
+        self.drop_surplus(node)?;
+        // Trouble with an address does not keep a service that has run from being watched.
+        let has_run = self.record.reached >= Some(Milestone::AddressesAdded);
+        let unless_it_has_run = |result: &Result<(), String>| if has_run { Ok(()) } else { result.clone() };
+        let probing = self.start_probe(node);
+        unless_it_has_run(&probing)?;
+        let missing = self.connect_volumes(node)?;
+        if !missing.is_empty() {
+            if !has_run {
+                self.heed_veto()?;
+            }
+            // A unit that runs now writes into the empty mount point.
+            self.stop_all_units(node)?;
+        }
+        let files = unit_files::of_service(node.run_dir.path(), &self.record.service);
+        unit_files::ensure_runtime(node.run_dir.path(), &files, &self.related_units)?;
+        missing.iter().try_for_each(|wanted| self.mount(node, wanted))?;
+        self.record.service.mounts.clone().iter().try_for_each(|wanted| self.permit_mount(node, wanted))?;
+        if self.record.reached.is_none() {
+            self.record.reach(Milestone::Mounted);
+            self.commit(node)?;
+        }
+        let added = probing.and(self.add_addresses(node));
+        unless_it_has_run(&added)?;
+        if !has_run {
+            self.may_take(node)?;
+        }
+        self.record.reach(Milestone::AddressesAdded);
+        node.run_dir.set_epoch(Some(self.record.epoch))?;
+        self.record.units.iter().try_for_each(|unit| node.run_dir.permit(unit.as_str()))?;
+        self.may_run = true;
+        added.map(|()| self.record.stage = Stage::Holding)
+    }
+
+    fn drop_surplus(&mut self, node: &Node) -> Result<(), String> {
+        self.drop_surplus_units(node)?;
+        if self.record.stage == Stage::Releasing {
+            node.run_dir.set_epoch(None)?;
+        }
+        self.drop_surplus_addresses(node)?;
+        self.drop_surplus_volumes(node)
+    }
+
+    /// Gives up everything; or returns the time until the next try. `is_moving`: another node takes over on this report.
+    pub(super) fn release(&mut self, node: &Node, is_moving: bool) -> Result<(), Duration> {
+        if self.record.stage != Stage::Releasing {
+            self.record.service = without_parts(&self.record.service);
+            (self.record.stage, self.record.trouble) = (Stage::Releasing, None);
+            (self.failures, self.may_run, self.stopped_units) = (0, false, None);
+        }
+        let result = self
+            .commit(node)
+            .and_then(|()| self.drop_surplus(node))
+            .and_then(|()| if is_moving { self.verify_gone() } else { Ok(()) })
+            .and_then(|()| node.run_dir.clear());
+        let Err(why) = result else {
+            say(format_args!("{} in {}: released", self.record.service.instance, self.record.epoch));
+            return Ok(());
+        };
+        self.fail(node, why);
+        if let Err(error) = self.commit(node) {
+            node.complain(&error);
+        }
+        Err(self.due.saturating_duration_since(Instant::now()).min(TICK))
+    }
+
+    /// The node may have parts that the holder never took: somebody has set them up by hand, and the description was refused.
+    fn verify_gone(&self) -> Result<(), String> {
+        let Service { units, mounts, addresses, .. } = &self.record.ordered;
+        let (table, present) = (Table::read()?, addresses::present()?);
+        let units = systemd::show(units.iter().map(|it| it.as_str()))?;
+        let units = units.iter().filter(|it| !it.is_stopped()).map(|it| format!("{} still runs", it.name));
+        let paths = mounts.iter().map(|it| &it.mount.path).filter(|it| table.at(it, None) != Found::Nothing);
+        let addresses = addresses.iter().map(|it| it.address).filter(|it| present.contains(&it.ip));
+        let mut left = units
+            .chain(paths.map(|path| format!("{path} is still mounted")))
+            .chain(addresses.map(|address| format!("address {address} is still there")));
+        left.next().map_or(Ok(()), |what| {
+            Err(format!("{what}, and the holder has not set that up; undo it by hand"))
+        })
+    }
+}

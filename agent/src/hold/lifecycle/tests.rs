@@ -1,0 +1,157 @@
+use super::*;
+
+const LIMITS: Supervision =
+    Supervision { restarts_max: 2, restarts_within: Millis::secs(600), start_max: Millis::secs(3600) };
+
+/// Two units, whose starts end in `starts_as`.
+struct Node {
+    lifecycle: Lifecycle,
+    units: Vec<UnitState>,
+    now: Millis,
+    has_check: bool,
+    limits: Option<Supervision>,
+    may_start: bool,
+    starts_as: Activity,
+}
+
+fn down() -> Activity {
+    Activity::Down("it is down".into())
+}
+
+impl Node {
+    fn new(has_check: bool) -> Node {
+        let unit = |name: &str| UnitState { name: name.into(), activity: down(), invocation: String::new() };
+        Node {
+            lifecycle: Lifecycle::new(Millis(0)),
+            units: vec![unit("a"), unit("b")],
+            now: Millis(0),
+            has_check,
+            limits: Some(LIMITS),
+            may_start: true,
+            starts_as: Activity::Active,
+        }
+    }
+
+    fn running(has_check: bool) -> Node {
+        let mut node = Node::new(has_check);
+        assert_eq!(node.run(1), "+a+b");
+        node.lifecycle.checked(Ok(()));
+        node.expect(1, "", "running");
+        node
+    }
+
+    fn set(&mut self, at: usize, activity: Activity) {
+        (self.units[at].activity, self.units[at].invocation) = (activity, self.now.to_string());
+    }
+
+    /// The starts (+) and stops (-) in so many seconds.
+    fn run(&mut self, seconds: u64) -> String {
+        let mut done = String::new();
+        for _ in 0..seconds * 10 {
+            self.now.0 += 100;
+            let Node { now, has_check, limits, may_start, .. } = *self;
+            let seen = Observation { now, units: &self.units, has_check, limits, may_start };
+            let (sign, at, activity) = match self.lifecycle.step(&seen) {
+                Some(Action::Start(at)) => ('+', at, self.starts_as.clone()),
+                Some(Action::Stop(at)) => ('-', at, down()),
+                None => continue,
+            };
+            self.set(at, activity);
+            done.extend([sign.to_string(), self.units[at].name.clone()]);
+        }
+        done
+    }
+
+    #[track_caller]
+    fn expect(&mut self, seconds: u64, actions: &str, state: &str) {
+        assert_eq!((self.run(seconds).as_str(), self.lifecycle.state().word()), (actions, state));
+    }
+
+    fn fail_check(&mut self, times: u32) {
+        (0..times).for_each(|_| self.lifecycle.checked(Err("refused".into())));
+    }
+}
+
+#[test]
+fn a_slow_start_is_never_restarted() {
+    let mut node = Node { starts_as: Activity::Activating, ..Node::new(true) };
+    node.expect(1000, "+a", "starting");
+    node.starts_as = Activity::Active;
+    node.set(0, Activity::Active);
+    node.expect(1, "+b", "starting");
+    node.fail_check(100);
+    node.expect(2500, "", "starting");
+    node.expect(200, "", "failed");
+    node.lifecycle.checked(Ok(()));
+    node.expect(1, "", "running");
+}
+
+#[test]
+fn a_failed_unit_is_restarted_with_those_after_it_until_the_budget_is_spent() {
+    let mut node = Node::running(false);
+    for (at, actions, state) in [(0, "-b+a+b", "running"), (1, "+b", "running"), (1, "", "failed")] {
+        node.set(at, down());
+        node.expect(5, actions, state);
+    }
+    node.expect(1000, "", "failed");
+    node.set(1, Activity::Active);
+    node.expect(1, "", "failed");
+    node.expect(3, "", "running");
+}
+
+#[test]
+fn old_restarts_expire() {
+    let mut node = Node::running(false);
+    for _ in 0..5 {
+        node.set(1, down());
+        node.expect(400, "+b", "running");
+    }
+}
+
+#[test]
+fn a_unit_that_cannot_start_ends_as_failed_however_slowly_it_fails() {
+    Node { starts_as: down(), ..Node::new(false) }.expect(60, "+a+a+a", "failed");
+    let mut node = Node { starts_as: Activity::Activating, ..Node::new(false) };
+    for _ in 0..3 {
+        node.expect(700, "+a", "starting");
+        node.set(0, down());
+    }
+    node.expect(700, "", "failed");
+}
+
+#[test]
+fn three_failed_checks_in_a_row_restart_all_units() {
+    let mut node = Node::running(true);
+    node.fail_check(2);
+    node.lifecycle.checked(Ok(()));
+    node.fail_check(2);
+    node.expect(5, "", "running");
+    node.fail_check(1);
+    node.expect(5, "-b-a+a+b", "starting");
+    node.fail_check(10);
+    node.expect(5, "", "starting");
+}
+
+#[test]
+fn a_restart_by_somebody_else_is_a_new_start() {
+    let mut node = Node::running(true);
+    node.set(0, Activity::Active);
+    node.expect(1, "", "starting");
+    node.fail_check(10);
+    node.expect(5, "", "starting");
+}
+
+#[test]
+fn maintenance_starts_once_and_then_only_observes() {
+    let mut node = Node { limits: None, ..Node::new(false) };
+    node.expect(1, "+a+b", "running");
+    node.set(0, down());
+    node.expect(60, "", "failed");
+    node.limits = Some(LIMITS);
+    node.expect(5, "-b+a+b", "running");
+}
+
+#[test]
+fn nothing_is_started_without_an_order() {
+    Node { may_start: false, ..Node::new(false) }.expect(60, "", "starting");
+}

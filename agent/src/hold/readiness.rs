@@ -1,0 +1,122 @@
+//! What a spare lacks for the instances that it may be given. It only looks, in a thread of its own.
+
+use super::client::Client;
+use super::mounts::{self, Found, Table};
+use super::storage::{self, Target};
+use super::systemd::{self, Unit};
+use super::unit_files::{self, Files, GUARD};
+use super::{admission, network, owners, units_and_check, volumes};
+use crate::config::HoldConfig;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use vocabulary::{InstanceId, Prepared, Service, ServiceMount, Volume, VolumeSource};
+
+/// Where systemd looks for a program that is named without a path; see systemd.service(5).
+const PROGRAM_DIRS: [&str; 6] =
+    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
+/// A provider is asked again for a volume's address after this long. Lower: every spare loads the storage's API.
+const LOGIN_KEPT_FOR: Duration = Duration::from_secs(300);
+
+/// Where providers have said their volumes are, and when.
+pub(super) type Logins = BTreeMap<Volume, (Instant, Option<Target>)>;
+
+pub(super) struct Inspection {
+    pub(super) allowed: Option<HoldConfig>,
+    pub(super) run_dir: PathBuf,
+    pub(super) client: Arc<Client>,
+    pub(super) logins: Logins,
+}
+
+pub(super) struct Readiness {
+    pub(super) prepared: BTreeMap<InstanceId, Prepared>,
+    /// To be loaded now. Where two instances differ in a file, the later one loads its own when it is taken.
+    pub(super) files: Files,
+    pub(super) logins: Logins,
+}
+
+impl Inspection {
+    pub(super) fn run<'a>(mut self, services: impl Iterator<Item = &'a Service>) -> Readiness {
+        self.logins.retain(|_, (at, _)| at.elapsed() < LOGIN_KEPT_FOR);
+        let (mut prepared, mut files) = (BTreeMap::new(), Files::new());
+        for service in services {
+            let mut lacks = self.obstacles(service).unwrap_or_else(|error| vec![error]);
+            // Tying a running unit to a mount that is not there would stop it.
+            if lacks.is_empty() {
+                for (file, text) in unit_files::of_service(&self.run_dir, service) {
+                    files.entry(file).or_insert(text);
+                }
+            }
+            lacks.extend(service.addresses.iter().flat_map(network::lacks));
+            lacks.extend(service.mounts.iter().flat_map(|it| self.volume_lacks(it)));
+            lacks.extend(owners::differences(&service.owners));
+            let unique =
+                lacks.iter().enumerate().filter(|(at, it)| !lacks.iter().take(*at).any(|other| other == *it));
+            prepared.insert(
+                service.instance.clone(),
+                Prepared { lacks: unique.map(|(_, it)| it.clone()).collect() },
+            );
+        }
+        Readiness { prepared, files, logins: self.logins }
+    }
+
+    /// What is wrong with its units and mount points.
+    fn obstacles(&self, service: &Service) -> Result<Vec<String>, String> {
+        let (units, table) = (systemd::show(units_and_check(service).map(|it| it.as_str()))?, Table::read()?);
+        let mut lacks = admission::not_allowed(self.allowed.as_ref(), service);
+        lacks.extend(admission::unusable(service, &units));
+        for unit in units.iter().filter(|it| admission::not_loaded(it).is_none()) {
+            let name = &unit.name;
+            if !unit.is_stopped() && unit.get("Type") != "oneshot" {
+                lacks.push(format!(
+                    "{name} runs here, although this node does not hold it; run `systemctl stop {name}`"
+                ));
+            }
+            let is_allowed = self.allowed.iter().flat_map(|it| &it.units).any(|it| it.as_str() == name);
+            if is_allowed && !unit.list("DropInPaths").any(|it| it.ends_with(GUARD)) {
+                lacks.push(format!("{name} could start without an order, for its drop-in {GUARD} is not loaded; see `journalctl -u ha-agent-hold`"));
+            }
+            lacks.extend(missing_program(unit, service));
+        }
+        for path in service.mounts.iter().map(|it| &it.mount.path) {
+            lacks.extend(mounts::mounted_at_boot(path));
+            if let Found::Other { source, .. } = table.at(path, None) {
+                lacks.push(format!(
+                    "{source} is mounted at {path}, although this node does not hold it; run `umount {path}`"
+                ));
+            }
+        }
+        Ok(lacks)
+    }
+
+    fn volume_lacks(&mut self, wanted: &ServiceMount) -> Vec<String> {
+        let target = || volumes::target(&self.client, wanted).ok();
+        let (target, may_be_refused) = match wanted.source {
+            VolumeSource::Shared(_) => (target(), false),
+            // Some providers know an address only for the node that has the volume. Then there is nothing to try.
+            VolumeSource::Provider => (
+                self.logins.entry(wanted.volume()).or_insert_with(|| (Instant::now(), target())).1.clone(),
+                true,
+            ),
+        };
+        match target {
+            Some(target) => storage::lacks(&target, &wanted.mount, may_be_refused),
+            None if is_installed("iscsiadm") => vec![],
+            None => vec!["iscsiadm is not installed; install open-iscsi".to_owned()],
+        }
+    }
+}
+
+fn is_installed(program: &str) -> bool {
+    // An absolute path replaces the directory.
+    PROGRAM_DIRS.iter().any(|dir| Path::new(dir).join(program).is_file())
+}
+
+fn missing_program(unit: &Unit, service: &Service) -> Option<String> {
+    let program = unit.program()?;
+    let is_elsewhere = ["RootDirectory", "RootImage"].iter().any(|it| !unit.get(it).is_empty())
+        || service.mounts.iter().any(|it| Path::new(program).starts_with(it.mount.path.as_str()));
+    (!is_elsewhere && !is_installed(program))
+        .then(|| format!("{} runs {program}, which is not installed; install it", unit.name))
+}

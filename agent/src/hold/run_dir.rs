@@ -1,0 +1,152 @@
+//! The holder's files in `/run/ha`: its lock, its record, the epoch, and a permit for each unit that may start.
+
+use super::record::Record;
+use std::fs::{self, File, Permissions, TryLockError};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use vocabulary::{BootId, Epoch};
+
+const RECORD: &str = "holder.json";
+
+pub(super) struct RunDir {
+    path: PathBuf,
+    _lock: File,
+}
+
+/// A unit starts only while this file exists.
+pub(super) fn permit_file(run_dir: &Path, unit: &str) -> PathBuf {
+    run_dir.join("permits").join(unit)
+}
+
+/// A mount unit names its device by this link, so that the unit can be loaded before the device is known.
+pub(super) fn device_link(run_dir: &Path, mount_unit: &str) -> PathBuf {
+    run_dir.join("devices").join(mount_unit.replace('\\', "+"))
+}
+
+pub(super) fn has_record(run_dir: &Path) -> bool {
+    run_dir.join(RECORD).exists()
+}
+
+impl RunDir {
+    pub(super) fn lock(path: &Path) -> Result<RunDir, String> {
+        let failed = |error| format!("cannot use {}: {error}; run the holder as root", path.display());
+        for dir in [path.to_owned(), path.join("permits"), path.join("devices")] {
+            if !dir.exists() {
+                // The agent's own user reads the epoch, whatever the umask.
+                fs::create_dir_all(&dir).map_err(failed)?;
+                fs::set_permissions(&dir, Permissions::from_mode(0o755)).map_err(failed)?;
+            }
+        }
+        let lock = File::create(path.join("holder.lock")).map_err(failed)?;
+        // Whoever can open it can take the lock.
+        lock.set_permissions(Permissions::from_mode(0o600)).map_err(failed)?;
+        match lock.try_lock() {
+            Ok(()) => Ok(RunDir { path: path.to_owned(), _lock: lock }),
+            Err(TryLockError::Error(error)) => Err(failed(error)),
+            Err(TryLockError::WouldBlock) => {
+                Err(format!("another holder uses {}; see `systemctl status ha-agent-hold`", path.display()))
+            }
+        }
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub(super) fn load(&self, boot: BootId) -> Result<Option<Record>, String> {
+        let file = self.path.join(RECORD);
+        let unreadable = |why: String| {
+            format!("cannot read {}: {why}; what this node holds is unknown, so reboot it", file.display())
+        };
+        let record: Record = match fs::read(&file) {
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(unreadable(error.to_string())),
+        };
+        if record.boot == boot {
+            return Ok(Some(record));
+        }
+        // The directory is not in memory, and has outlived a reboot.
+        self.clear().map(|()| None)
+    }
+
+    pub(super) fn save(&self, record: &Record) -> Result<(), String> {
+        let json =
+            serde_json::to_string(record).map_err(|error| format!("cannot encode the record: {error}"))?;
+        update(&self.path.join(RECORD), &json, 0o600)
+    }
+
+    /// The node holds nothing any more.
+    pub(super) fn clear(&self) -> Result<(), String> {
+        for dir in ["permits", "devices"] {
+            entries(&self.path.join(dir))?.iter().try_for_each(|file| remove(file))?;
+        }
+        self.set_epoch(None)?;
+        remove(&self.path.join(RECORD))
+    }
+
+    pub(super) fn set_epoch(&self, epoch: Option<Epoch>) -> Result<(), String> {
+        let file = self.path.join("epoch");
+        epoch.map_or_else(|| remove(&file), |epoch| update(&file, &format!("{}\n", epoch.0), 0o644))
+    }
+
+    pub(super) fn permit(&self, unit: &str) -> Result<(), String> {
+        update(&permit_file(&self.path, unit), "", 0o644)
+    }
+
+    pub(super) fn revoke(&self, unit: &str) -> Result<(), String> {
+        remove(&permit_file(&self.path, unit))
+    }
+
+    pub(super) fn link_device(&self, mount_unit: &str, device: &str) -> Result<(), String> {
+        let link = device_link(&self.path, mount_unit);
+        if fs::read_link(&link).is_ok_and(|target| target == Path::new(device)) {
+            return Ok(());
+        }
+        remove(&link)?;
+        symlink(device, &link).map_err(|error| cannot("write", &link, &error))
+    }
+}
+
+fn cannot(verb: &str, file: &Path, error: &io::Error) -> String {
+    format!("cannot {verb} {}: {error}; check that file system", file.display())
+}
+
+pub(super) fn has_content(file: &Path, text: &str) -> bool {
+    fs::read(file).is_ok_and(|bytes| bytes == text.as_bytes())
+}
+
+/// Replaces the file atomically and durably, unless it has this content.
+pub(super) fn update(file: &Path, text: &str, mode: u32) -> Result<(), String> {
+    if has_content(file, text) {
+        return Ok(());
+    }
+    let dir = file.parent().unwrap_or(Path::new("/"));
+    let write = || {
+        fs::create_dir_all(dir)?;
+        let aside = dir.join(".ha-agent.new");
+        let mut new = File::create(&aside)?;
+        new.set_permissions(Permissions::from_mode(mode))?;
+        new.write_all(text.as_bytes())?;
+        new.sync_all()?;
+        fs::rename(&aside, file)?;
+        File::open(dir)?.sync_all()
+    };
+    write().map_err(|error| cannot("write", file, &error))
+}
+
+pub(super) fn remove(file: &Path) -> Result<(), String> {
+    match fs::remove_file(file) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(cannot("remove", file, &error)),
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Empty if there is no such directory.
+pub(super) fn entries(dir: &Path) -> Result<Vec<PathBuf>, String> {
+    match fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(vec![]),
+        listed => listed.map_err(|error| cannot("read", dir, &error)),
+    }
+}

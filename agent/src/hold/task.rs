@@ -1,0 +1,37 @@
+//! Work that may block, done beside the reconciler so that it can follow a new order meanwhile.
+
+use super::exchange::Exchange;
+use std::sync::Arc;
+use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
+
+/// Dropping it discards the result; the work goes on until its own time limit.
+pub(super) struct Task<T>(Receiver<T>);
+
+impl<T: Send + 'static> Task<T> {
+    /// Wakes the reconciler when the result is there.
+    pub(super) fn start(
+        exchange: &Arc<Exchange>,
+        name: &str,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Task<T> {
+        let ((done, result), exchange) = (mpsc::channel(), exchange.clone());
+        super::spawn(name, move || {
+            if done.send(work()).is_ok() {
+                exchange.wake();
+            }
+        });
+        Task(result)
+    }
+
+    /// Waits for the result for `limit`, and empties `slot` if it has come.
+    pub(super) fn finish_within(slot: &mut Option<Task<T>>, limit: Duration) -> Option<T> {
+        let result = slot.as_ref()?.0.recv_timeout(limit).ok()?;
+        *slot = None;
+        Some(result)
+    }
+
+    pub(super) fn finished(slot: &mut Option<Task<T>>) -> Option<T> {
+        Task::finish_within(slot, Duration::ZERO)
+    }
+}

@@ -1,0 +1,164 @@
+//! Connects, checks and mounts an instance's volumes, and undoes that. Never formats, never unmounts lazily, and kills nobody.
+
+use super::client::Client;
+use super::instance::Instance;
+use super::mounts::{self, Found, Table};
+use super::reconciler::Node;
+use super::record::{Stage, TakenVolume, is_same_mount};
+use super::storage::{self, Target};
+use super::systemd::{self, Activity};
+use super::{admission, say};
+use std::time::Duration;
+use vocabulary::{MountPath, ServiceMount, ServiceState, SharedVolume, VolumeSource};
+
+/// One wait for a mount. After it the holder looks whether its order still stands.
+const MOUNT_WAIT: Duration = Duration::from_secs(2);
+
+pub(super) fn target(client: &Client, wanted: &ServiceMount) -> Result<Target, String> {
+    let (volume, chap) = match &wanted.source {
+        VolumeSource::Shared(volume) => (volume.clone(), None),
+        VolumeSource::Provider => {
+            let login = client.login(&wanted.volume())?;
+            (SharedVolume { url: Some(login.address.parse()?), wwid: None }, login.chap)
+        }
+    };
+    Ok(Target { volume, chap, partition: wanted.mount.partition })
+}
+
+impl Instance {
+    fn volume(&mut self, wanted: &ServiceMount) -> Option<&mut TakenVolume> {
+        self.record.volumes.iter_mut().find(|it| is_same_mount(&it.wanted, wanted))
+    }
+
+    fn found(&mut self, table: &Table, wanted: &ServiceMount) -> Found {
+        table.at(&wanted.mount.path, self.volume(wanted).and_then(|it| it.connection.as_ref()))
+    }
+
+    /// Connects the volumes that are not mounted, and returns their mounts. One that is mounted already is adopted.
+    pub(super) fn connect_volumes(&mut self, node: &Node) -> Result<Vec<ServiceMount>, String> {
+        let (table, mut missing) = (Table::read()?, vec![]);
+        for wanted in self.record.service.mounts.clone() {
+            let (volume, path) = (&wanted.mount.volume, &wanted.mount.path);
+            if self.found(&table, &wanted) == Found::Volume {
+                continue;
+            }
+            if self.record.stage == Stage::Holding {
+                let why = format!("volume {volume} is no longer mounted at {path}");
+                self.may_repair(node, &why)?;
+                self.record.trouble.get_or_insert(ServiceState::Restarting { why });
+            }
+            self.connect(node, &wanted)?;
+            match self.found(&Table::read()?, &wanted) {
+                Found::Volume => say(format_args!("volume {volume} is already mounted at {path}")),
+                Found::Nothing => missing.push(wanted),
+                Found::Other { source, .. } => {
+                    return Err(format!(
+                        "{source} is mounted at {path}, in place of volume {volume}; run `umount {path}`"
+                    ));
+                }
+            }
+        }
+        Ok(missing)
+    }
+
+    fn connect(&mut self, node: &Node, wanted: &ServiceMount) -> Result<(), String> {
+        self.may_take(node)?;
+        // A login's secret is not in the record, and a repair must work without a leader.
+        let target = match (target(&node.client, wanted), self.volume(wanted)) {
+            (Ok(target), Some(taken)) if target.volume.url == taken.target.volume.url => target,
+            (Ok(target), Some(taken)) => storage::disconnect(&taken.target).map(|()| target)?,
+            (Err(_), Some(taken)) if taken.connection.is_some() => taken.target.clone(),
+            (target, _) => target?,
+        };
+        match self.volume(wanted) {
+            Some(taken) => taken.target = target.clone(),
+            None => {
+                let (wanted, target) = (wanted.clone(), target.clone());
+                self.record.volumes.push(TakenVolume { wanted, target, connection: None, warnings: vec![] });
+            }
+        }
+        self.commit(node)?;
+        let connection = mounts::connection(storage::connect(&target)?)?;
+        if let Some(taken) = self.volume(wanted) {
+            taken.connection = Some(connection);
+        }
+        self.commit(node)
+    }
+
+    pub(super) fn mount(&mut self, node: &Node, wanted: &ServiceMount) -> Result<(), String> {
+        let (volume, path) = (&wanted.mount.volume, &wanted.mount.path);
+        let unit = mounts::unit_name(path);
+        self.may_take(node)?;
+        if let Some(TakenVolume { connection: Some(connection), warnings, .. }) = self.volume(wanted) {
+            *warnings = storage::check(&connection.source, &wanted.mount)?.warnings;
+        }
+        // Only now, because the way may lead through an outer volume.
+        admission::symlink_on_the_way(path).map_or(Ok(()), Err)?;
+        self.permit_mount(node, wanted)?;
+        loop {
+            self.may_take(node)?;
+            let Err(error) = systemd::start(&unit, MOUNT_WAIT) else { break };
+            let Some(state) = systemd::show([unit.as_str()])?.pop() else { return Err(error) };
+            if !matches!(state.activity(), Activity::Active | Activity::Activating) {
+                systemd::reset_if_failed(&state)?;
+                return Err(format!("cannot mount volume {volume} at {path}; see `journalctl -u '{unit}'`"));
+            }
+        }
+        match self.found(&Table::read()?, wanted) {
+            Found::Volume => Ok(()),
+            Found::Nothing | Found::Other { .. } => Err(format!(
+                "systemd has mounted {path}, but the holder does not see volume {volume} there; check `findmnt {path}`, and that \
+                 the holder has no mount namespace of its own"
+            )),
+        }
+    }
+
+    pub(super) fn permit_mount(&mut self, node: &Node, wanted: &ServiceMount) -> Result<(), String> {
+        let unit = mounts::unit_name(&wanted.mount.path);
+        let connection = self.volume(wanted).and_then(|it| it.connection.as_ref());
+        if let Some(connection) = connection.filter(|it| it.source.is_block) {
+            node.run_dir.link_device(&unit, &connection.source.what)?;
+        }
+        node.run_dir.permit(&unit)
+    }
+
+    pub(super) fn drop_surplus_volumes(&mut self, node: &Node) -> Result<(), String> {
+        let surplus = self.record.surplus_volumes();
+        if surplus.is_empty() {
+            return Ok(());
+        }
+        self.stop_all_units(node)?;
+        let mut inner_first = Vec::from_iter(surplus.iter().filter_map(|at| self.record.volumes.get(*at)));
+        inner_first.sort_by(|a, b| b.wanted.mount.path.cmp(&a.wanted.mount.path));
+        inner_first.into_iter().try_for_each(|it| unmount(node, it))?;
+        for at in surplus.into_iter().rev() {
+            let Some(taken) = self.record.volumes.get(at) else { continue };
+            storage::disconnect(&taken.target)?;
+            self.record.volumes.remove(at);
+            self.commit(node)?;
+        }
+        Ok(())
+    }
+}
+
+fn unmount(node: &Node, taken: &TakenVolume) -> Result<(), String> {
+    let path: &MountPath = &taken.wanted.mount.path;
+    let unit = mounts::unit_name(path);
+    let found = || Table::read().map(|table| table.at(path, taken.connection.as_ref()));
+    node.run_dir.revoke(&unit)?;
+    match found()? {
+        Found::Other { hides_volume: false, .. } => return Ok(()),
+        Found::Other { source, .. } => {
+            return Err(format!("{source} is mounted over {path}; run `umount {path}`"));
+        }
+        // A mount may still be under way.
+        Found::Nothing | Found::Volume => {}
+    }
+    let stopped = systemd::stop(&unit);
+    if found()? != Found::Nothing {
+        return Err(format!(
+            "cannot unmount {path}; end what still uses it (`fuser -vm {path}`), or see `journalctl -u '{unit}'`"
+        ));
+    }
+    stopped
+}

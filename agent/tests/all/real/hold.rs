@@ -1,0 +1,488 @@
+//! The real holder under the real systemd, against a scripted leader. Needs root.
+
+mod leader;
+mod machine;
+
+use leader::{Call, Leader};
+use machine::Machine;
+use serde_json::json;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use vocabulary::{
+    Assignment, Epoch, HolderAnswer, HolderOrder, HolderStatus, Holding, LogIndex, Milestone, Millis,
+    Service, ServiceMount, Supervision, VolumeSource,
+};
+
+const LIMITS: Supervision =
+    Supervision { restarts_max: 2, restarts_within: Millis::secs(600), start_max: Millis::secs(600) };
+const ALLOWED: &str = "[hold]\nunits = ['db.service', 'db-check.service', 'web.service', 'meta.service']\npaths = ['/srv/db']\n";
+const UNITS: [(&str, &str); 5] = [
+    ("ha-agent-hold", include_str!("../../../systemd/ha-agent-hold.service")),
+    (
+        "db",
+        "[Unit]\nRequiresMountsFor=/srv/db/data\n[Service]\nWorkingDirectory=/srv/db\nTimeoutStartSec=0\n\
+         ExecStartPre=sh -c 'echo ran >> starts; while [ -e /run/slow ]; do sleep 0.1; done; [ ! -e /run/broken ]'\n\
+         ExecStart=sleep infinity\nExecStopPost=sh -c 'findmnt -no TARGET /srv/db > /run/stopped-on'\n\
+         [Install]\nWantedBy=multi-user.target\n",
+    ),
+    ("db-check", "[Service]\nType=oneshot\nExecStart=test ! -e /run/mute\n"),
+    ("web", "[Service]\nUser=daemon\nExecStart=sleep infinity\n[Install]\nWantedBy=multi-user.target\n"),
+    ("meta", "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=true\n"),
+];
+const HAS_ADDRESS: &str = "ip -o address show eth0 | grep -q 192.0.2.50/24";
+const IS_MOUNTED: &str = "mountpoint -q /srv/db";
+const DB_RUNS: &str = "systemctl is-active db";
+const DB_PID: &str = "systemctl show --value -p MainPID db";
+
+struct Rig {
+    node: Machine,
+    leader: Leader,
+    /// The first member. It accepts connections and answers nothing.
+    hung: TcpListener,
+}
+
+impl Rig {
+    /// The holder is not started yet.
+    fn new(disks: usize) -> Option<Rig> {
+        let (node, leader) = (Machine::new(disks)?, Leader::default());
+        for (name, text) in UNITS {
+            node.write(&format!("/etc/systemd/system/{name}.service"), text);
+        }
+        node.run("mkdir /srv/db; systemctl enable db web ha-agent-hold");
+        leader.serve(node.listen("127.0.0.1:7302"));
+        let rig = Rig { hung: node.listen("127.0.0.1:7301"), node, leader };
+        rig.configure(ALLOWED);
+        Some(rig)
+    }
+
+    fn started(disks: usize) -> Option<Rig> {
+        Rig::new(disks).inspect(Rig::start_holder)
+    }
+
+    fn holding(service: &Service) -> Option<Rig> {
+        let rig = Rig::started(2)?;
+        rig.leader.order(hold(1, service));
+        rig.state("running");
+        Some(rig)
+    }
+
+    fn start_holder(&self) {
+        self.node.run("systemctl start ha-agent-hold");
+    }
+
+    fn configure(&self, section: &str) {
+        let paths = "paths = [{ name = 'a', members = ['127.0.0.1:7301', '127.0.0.1:7302'] }]";
+        let text = format!("node = 'n1'\nkey = '{}'\n{paths}\n{section}", leader::key().to_hex().as_str());
+        self.node.write("/etc/ha-agent/agent.toml", &text);
+    }
+
+    /// Waits for a state whose text has this part.
+    #[track_caller]
+    fn state(&self, part: &str) -> Holding {
+        let has_part = |it: &Holding| {
+            it.state.to_string().starts_with(part)
+                || part.contains(' ') && it.state.to_string().contains(part)
+        };
+        self.leader.wait_for(|it| it.holding.as_ref().is_some_and(has_part)).holding.unwrap()
+    }
+
+    #[track_caller]
+    fn lacks(&self, service: &Service) -> String {
+        self.leader.order(HolderOrder::Release { token: None, prepare: vec![] });
+        self.leader.wait_for(|it| it.prepared.is_empty());
+        self.leader.order(HolderOrder::Release { token: None, prepare: vec![service.clone()] });
+        self.leader.wait_for(|it| !it.prepared.is_empty()).prepared[&service.instance].lacks.join("\n")
+    }
+
+    #[track_caller]
+    fn expect_released(&self) {
+        assert_eq!(self.leader.wait_for(|it| it.released == Some(LogIndex(77))).holding, None);
+        self.expect_nothing();
+    }
+
+    #[track_caller]
+    fn expect_nothing(&self) {
+        for script in [HAS_ADDRESS, IS_MOUNTED, DB_RUNS, "test -e /run/ha/epoch"] {
+            assert!(!self.node.succeeds(script), "{script}");
+        }
+    }
+
+    /// Lets the holder work for two rounds.
+    #[track_caller]
+    fn expect_steady(&self) -> HolderStatus {
+        let mut statuses = self.leader.statuses_since(self.leader.report_count() - 1);
+        // They are found a moment after the start.
+        statuses.iter_mut().flat_map(|it| &mut it.holding).for_each(|it| it.owners = Default::default());
+        statuses.dedup();
+        assert_eq!(statuses.len(), 1, "{statuses:#?}");
+        statuses.remove(0)
+    }
+
+    fn starts(&self) -> String {
+        self.node.run("wc -l < /srv/db/starts")
+    }
+}
+
+fn mount(disk: usize, path: &str) -> ServiceMount {
+    let source = json!({ "shared": { "wwid": format!("600000000000000{disk}") } });
+    let mount = json!({ "volume": format!("v{disk}"), "path": path });
+    serde_json::from_value(json!({ "mount": mount, "provider": "san", "source": source })).unwrap()
+}
+
+fn db() -> Service {
+    let service = json!({
+        "instance": "orders",
+        "mounts": [mount(0, "/srv/db")],
+        "addresses": [{ "address": "192.0.2.50/24" }],
+        "units": ["db.service"],
+        "check": "db-check.service",
+        "owners": {},
+    });
+    serde_json::from_value(service).unwrap()
+}
+
+fn with_units(units: &[&str]) -> Service {
+    Service { units: units.iter().map(|it| it.parse().unwrap()).collect(), ..db() }
+}
+
+fn hold_with(epoch: u64, service: &Service, supervision: Option<Supervision>) -> HolderOrder {
+    HolderOrder::Hold(Box::new(Assignment { epoch: Epoch(epoch), service: service.clone(), supervision }))
+}
+
+fn hold(epoch: u64, service: &Service) -> HolderOrder {
+    hold_with(epoch, service, Some(LIMITS))
+}
+
+fn release() -> HolderOrder {
+    HolderOrder::Release { token: Some(LogIndex(77)), prepare: vec![] }
+}
+
+#[test]
+fn a_prepared_spare_takes_over_without_a_reload_and_gives_everything_back() {
+    let Some(rig) = Rig::started(1) else { return };
+    let (node, service) = (&rig.node, with_units(&["db.service", "web.service"]));
+    assert_eq!(rig.lacks(&service), "");
+    for unit in ["db", "web", "srv-db.mount"] {
+        assert!(!node.succeeds(&format!("systemctl start {unit}")), "{unit}");
+    }
+    rig.expect_nothing();
+    let loaded = || {
+        node.run("systemctl show --value -p UnitsLoadStartTimestampMonotonic -p UnitsLoadTimestampMonotonic")
+    };
+    let before = loaded();
+
+    rig.leader.order(hold(7, &service));
+    let holding = rig.state("running");
+    assert_eq!((holding.epoch, holding.reached), (Epoch(7), Some(Milestone::CheckPassed)));
+    assert_eq!((holding.volumes.len(), holding.addresses.len(), loaded()), (1, 1, before));
+    node.run(&format!("{HAS_ADDRESS}; {DB_RUNS}; findmnt -no OPTIONS /srv/db | grep nosuid,nodev"));
+    assert_eq!(node.run("setpriv --reuid 4242 cat /run/ha/epoch"), "7");
+    rig.leader.wait_for(|it| it.holding.as_ref().is_some_and(|it| it.owners.users.contains_key("daemon")));
+
+    rig.leader.order(hold(8, &service));
+    rig.leader.wait_for(|it| {
+        it.holding.as_ref().is_some_and(|it| it.epoch == Epoch(8) && it.reached == holding.reached)
+    });
+    assert_eq!(rig.starts(), "2");
+    rig.leader.order(release());
+    rig.expect_released();
+    assert!(!node.succeeds("systemctl start db"));
+    assert_eq!(
+        (node.run("cat /run/stopped-on").as_str(), node.on_root_disk("/srv/db").as_str()),
+        ("/srv/db", "")
+    );
+}
+
+#[test]
+fn a_rebooted_node_starts_nothing_until_it_is_ordered() {
+    let Some(mut rig) = Rig::holding(&db()) else { return };
+    rig.leader.order(None);
+    rig.node.run("sync /srv/db/starts /srv/db");
+    rig.node.cut_power();
+    rig.node.boot();
+    rig.leader.serve(rig.node.listen("127.0.0.1:7302"));
+    rig.leader.wait_for(|it| it.holding.is_none());
+    assert!(!rig.node.succeeds("systemctl start db") && !rig.node.succeeds("systemctl is-active web"));
+    rig.leader.order(HolderOrder::Wait { why: "it is being fenced".into() });
+    assert_eq!(rig.expect_steady(), HolderStatus::default());
+    rig.expect_nothing();
+    rig.leader.order(hold(1, &db()));
+    rig.state("running");
+    assert_eq!((rig.starts().as_str(), rig.node.on_root_disk("/srv/db").as_str()), ("2", ""));
+}
+
+#[test]
+fn a_restarted_holder_adopts_the_service_and_repairs_it_without_a_leader() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    let (node, pid) = (&rig.node, rig.node.run(DB_PID));
+    let second = node.attempt("ha-agent hold --config /etc/ha-agent/agent.toml");
+    assert!(String::from_utf8_lossy(&second.stderr).contains("another holder"), "{second:?}");
+    rig.leader.order(None);
+    let (before, count) = (rig.expect_steady(), rig.leader.report_count());
+    node.run("systemctl restart ha-agent-hold");
+    assert_eq!(rig.leader.statuses_since(count), [before]);
+    node.run("ip address del 192.0.2.50/24 dev eth0");
+    node.wait_until(HAS_ADDRESS);
+    assert_eq!(node.run(DB_PID), pid);
+
+    node.run("systemctl stop ha-agent-hold; systemctl stop srv-db.mount");
+    let count = rig.leader.report_count();
+    rig.start_holder();
+    let first = rig.leader.statuses_since(count).remove(0).holding.unwrap();
+    assert_ne!(first.state.word(), "running");
+    rig.state("running");
+    assert_eq!((rig.starts().as_str(), node.on_root_disk("/srv/db").as_str()), ("2", ""));
+}
+
+#[test]
+fn a_unit_on_the_empty_mount_point_is_stopped_only_for_an_order() {
+    let Some(rig) = Rig::new(1) else { return };
+    rig.node.run("systemctl start db");
+    rig.start_holder();
+    assert!(rig.lacks(&db()).contains("db.service runs here"));
+    rig.expect_steady();
+    let pid = rig.node.run(DB_PID);
+    assert_ne!(pid, "0");
+    rig.leader.order(hold(1, &db()));
+    rig.state("running");
+    assert_ne!(rig.node.run(DB_PID), pid);
+    assert_eq!((rig.starts().as_str(), rig.node.run("cat /run/stopped-on").as_str()), ("1", ""));
+}
+
+#[test]
+fn a_service_that_was_set_up_by_hand_is_adopted_but_not_another_disk() {
+    let Some(rig) = Rig::new(2) else { return };
+    let node = &rig.node;
+    node.run(&format!(
+        "mount {} /srv/db; ip address add 192.0.2.50/24 dev eth0; systemctl start db",
+        node.disks[0]
+    ));
+    let pid = node.run(DB_PID);
+    rig.start_holder();
+    rig.leader.order(hold(1, &Service { mounts: vec![mount(1, "/srv/db")], ..db() }));
+    assert_eq!(rig.state("in place of volume v1").reached, None);
+    rig.leader.order(hold(1, &db()));
+    rig.state("running");
+    assert_eq!(node.run(DB_PID), pid);
+    rig.leader.order(release());
+    rig.expect_released();
+}
+
+#[test]
+fn the_users_of_a_mount_are_not_killed_and_hold_up_the_release() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    let node = &rig.node;
+    node.write("/etc/systemd/system/copy.service", "[Service]\nExecStart=unshare --mount sleep infinity\n");
+    node.write(
+        "/etc/systemd/system/user.service",
+        "[Service]\nExecStart=sh -c 'cd /srv/db; exec sleep infinity'\n",
+    );
+    node.run("systemctl start copy user");
+    node.wait_until(
+        "for unit in copy user; do grep -x sleep /proc/$(systemctl show --value -p MainPID $unit)/comm; done",
+    );
+    rig.leader.order(release());
+    rig.state("cannot unmount /srv/db");
+    node.run(&format!("{IS_MOUNTED}; systemctl is-active user; systemctl stop user"));
+    // Now only the other mount namespace has the file system.
+    rig.leader.wait_for(|it| {
+        it.holding.iter().any(|it| it.state.trouble().is_some_and(|it| !it.contains("cannot unmount")))
+    });
+    let status = rig.expect_steady();
+    assert_eq!((status.released, status.holding.unwrap().volumes.len()), (None, 1));
+    assert!(!node.succeeds(IS_MOUNTED));
+    node.run("systemctl is-active copy; systemctl stop copy");
+    rig.expect_released();
+}
+
+#[test]
+fn a_failing_unit_is_restarted_within_the_budget_and_can_be_mended() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    rig.node.run("touch /run/broken; systemctl kill --signal KILL db");
+    assert!(rig.state("failed").state.to_string().contains("at most 2 in 10m"));
+    rig.expect_steady();
+    assert_eq!(rig.starts(), "3");
+    rig.node.run(&format!("{HAS_ADDRESS}; rm /run/broken; systemctl reset-failed; systemctl start db"));
+    rig.state("running");
+}
+
+#[test]
+fn a_check_that_stops_passing_restarts_the_service_once() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    rig.node.run("touch /run/mute");
+    rig.state("starting: the check (db-check.service) fails");
+    rig.node.wait_until(DB_RUNS);
+    rig.expect_steady();
+    rig.node.run("rm /run/mute");
+    rig.state("running");
+    assert_eq!(rig.starts(), "2");
+}
+
+#[test]
+fn a_slow_start_is_left_alone_and_a_release_interrupts_it() {
+    let Some(rig) = Rig::started(1) else { return };
+    let impatient = Some(Supervision { start_max: Millis(300), ..LIMITS });
+    rig.node.run("touch /run/slow");
+    rig.leader.order(hold_with(1, &db(), impatient));
+    assert_eq!(rig.state("left running").reached, Some(Milestone::AddressesAdded));
+    rig.node.run("rm /run/slow");
+    rig.state("running");
+    assert_eq!(rig.starts(), "1");
+    rig.node.run("touch /run/slow");
+    rig.leader.order(hold(2, &db()));
+    rig.node.wait_until("[ $(wc -l < /srv/db/starts) = 2 ]");
+    rig.leader.order(release());
+    rig.expect_released();
+}
+
+#[test]
+fn what_the_node_does_not_allow_is_refused_until_its_file_does() {
+    let Some(rig) = Rig::new(1) else { return };
+    let node = &rig.node;
+    rig.configure("");
+    rig.start_holder();
+    machine::until("the holder waits", || node.log().contains("has no section [hold]").then_some(()));
+    rig.configure("[hold]\nunits = ['meta.service']\n");
+    rig.leader.order(hold(1, &db()));
+    rig.state(r#"set units = ["meta.service", "db.service", "db-check.service"]"#);
+    rig.configure(ALLOWED);
+    rig.state("running");
+    rig.leader.order(release());
+    rig.expect_released();
+
+    node.run("ln -s /etc /srv/db/link");
+    let at = |path| Service { mounts: vec![mount(0, path)], ..db() };
+    for (service, refusal) in [
+        (with_units(&["meta.service"]), "is a one-shot unit"),
+        (at("/srv/db2"), r#"set paths = ["/srv/db", "/srv/db2"]"#),
+        (at("/srv/db/link/x"), "is a symbolic link"),
+    ] {
+        rig.leader.order(hold(2, &service));
+        assert_eq!(rig.state(refusal).reached, None);
+        rig.expect_nothing();
+    }
+    rig.configure("[hold]\n");
+    node.wait_until("systemctl start web");
+}
+
+#[test]
+fn a_node_does_not_claim_to_have_released_what_runs_by_hand() {
+    let Some(rig) = Rig::new(1) else { return };
+    rig.configure("[hold]\n");
+    rig.node.run("systemctl start db");
+    rig.start_holder();
+    rig.leader.order(hold(1, &db()));
+    rig.state("does not allow");
+    rig.leader.order(release());
+    rig.state("db.service still runs");
+    rig.node.run(&format!("{DB_RUNS}; systemctl stop db"));
+    rig.expect_released();
+}
+
+#[test]
+fn a_spare_names_what_it_lacks() {
+    let Some(rig) = Rig::started(1) else { return };
+    rig.node.write("/etc/systemd/system/web.service", "[Service]\nExecStart=/opt/no-such-program\n");
+    rig.node.run("echo '/dev/sdz /srv/db ext4 defaults' > /etc/fstab; systemctl daemon-reload");
+    let mut service = with_units(&["web.service", "meta.service", "absent.service"]);
+    service.mounts = vec![mount(5, "/srv/db")];
+    service.addresses[0].link = Some("bond9".parse().unwrap());
+    service.owners.users.insert("daemon".into(), 4242);
+    let lacks = rig.lacks(&service);
+    for part in [
+        "does not allow absent.service",
+        "meta.service is a one-shot unit",
+        "absent.service is not installed",
+        "/opt/no-such-program",
+        "/etc/fstab mounts /srv/db",
+        "bond9",
+        "6000000000000005",
+        "usermod -u 4242 daemon",
+    ] {
+        assert!(lacks.contains(part), "{part}: {lacks}");
+    }
+    let mut service = db();
+    service.mounts[0].source = VolumeSource::Provider;
+    rig.leader.order(hold(1, &service));
+    rig.state("the storage is down");
+    rig.expect_nothing();
+}
+
+#[test]
+fn a_late_order_of_an_old_leader_is_ignored() {
+    let Some(rig) = Rig::started(1) else { return };
+    let late = Call::read(rig.hung.accept().unwrap().0).unwrap();
+    rig.leader.order(release());
+    rig.expect_released();
+    let count = rig.leader.report_count();
+    late.answer(Some(&HolderAnswer { index: LogIndex(0), tag: "old".into(), order: Some(hold(1, &db())) }));
+    assert!(rig.leader.statuses_since(count).iter().all(|it| it.released.is_some()));
+    rig.expect_nothing();
+}
+
+#[test]
+fn a_new_description_changes_only_what_differs() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    let (node, pid) = (&rig.node, rig.node.run(DB_PID));
+    let mut service = with_units(&["db.service", "web.service"]);
+    service.addresses[0].address = "192.0.2.51/24".parse().unwrap();
+    service.check = Some(serde_json::from_value(json!({ "tcp": 5432 })).unwrap());
+    rig.leader.order(hold(1, &service));
+    node.wait_until("systemctl is-active web");
+    rig.state("starting");
+    let server = node.listen("192.0.2.51:5432");
+    rig.state("running");
+    assert!(!node.succeeds(HAS_ADDRESS) && node.run(DB_PID) == pid);
+
+    std::thread::spawn(move || {
+        for mut stream in server.incoming().flatten() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            stream.write_all(b"HTTP/1.1 302 -\r\nlocation: /\r\ncontent-length: 0\r\n\r\n").ok();
+        }
+    });
+    service.check = Some(serde_json::from_value(json!({ "http": "http://192.0.2.51:5432/up" })).unwrap());
+    service.mounts.push(mount(1, "/srv/db/write-ahead"));
+    service.units.pop();
+    rig.leader.order(hold(1, &service));
+    node.wait_until("mountpoint -q /srv/db/write-ahead");
+    rig.state("running");
+    assert!(rig.starts() == "2" && !node.succeeds("systemctl is-active web"));
+    rig.leader.order(release());
+    rig.expect_released();
+}
+
+#[test]
+fn in_maintenance_the_service_is_started_once_and_then_left_alone() {
+    let Some(rig) = Rig::started(1) else { return };
+    rig.leader.order(hold_with(1, &db(), None));
+    rig.state("running");
+    rig.node.run("systemctl stop srv-db.mount; systemctl restart ha-agent-hold");
+    rig.state("when the maintenance ends");
+    rig.expect_steady();
+    assert!(!rig.node.succeeds(IS_MOUNTED) && !rig.node.succeeds(DB_RUNS));
+    rig.leader.order(hold(1, &db()));
+    rig.state("running");
+    assert_eq!(rig.starts(), "2");
+}
+
+#[test]
+fn a_shutdown_stops_the_units_before_the_unmount_and_is_no_failure() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    let node = &rig.node;
+    // It keeps the holder running, and the shutdown from ending.
+    let last =
+        "[Unit]\nAfter=ha-agent-hold.service\n[Service]\nExecStart=sleep infinity\nExecStop=sleep infinity\n";
+    node.write("/etc/systemd/system/last.service", last);
+    node.run("systemctl show -p After srv-db.mount | grep remote-fs-pre.target; systemctl start last");
+    let count = rig.leader.report_count();
+    node.run("systemctl start --no-block --job-mode replace-irreversibly shutdown.target umount.target");
+    node.wait_until(&format!("! {IS_MOUNTED}"));
+    assert!(
+        rig.leader
+            .statuses_since(count)
+            .iter()
+            .all(|it| it.holding.as_ref().unwrap().state.word() == "running")
+    );
+    assert_eq!(node.run("cat /run/stopped-on"), "/srv/db");
+    assert!(!node.succeeds(IS_MOUNTED));
+}
