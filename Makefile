@@ -100,7 +100,7 @@ test-openstack: ## OpenStack's real services (root, Debian 12): every call, whol
 test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO in QEMU (root, Debian 12; not in CI)
 	@ONLY=lvm chaos-tests/openstack/test
 
-test-released: programs ## Data, flags, routes and metrics of the last release still work (root; RELEASED_PROGRAMS=FILE: a rolling upgrade too)
+test-released: programs ## Data, flags, routes and metrics of earlier releases still work (root; RELEASED_PROGRAMS="COMMIT=FILE ...": rolling upgrades too)
 	@chaos-tests/released/check target/debug
 
 test-planted: ## Break a copy of the product in known ways, one at a time: the simulator must find each

@@ -1,0 +1,104 @@
+"""The releases, and how their programs are run, asked and waited for."""
+
+import contextlib
+import json
+import os
+import ssl
+import subprocess
+import sys
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+HERE = Path(__file__).resolve().parent
+PATIENCE = 60
+# The level that a cluster of this tree's programs reaches.
+LEVEL = 3
+
+
+@dataclass(frozen=True)
+class Release:
+    commit: str
+    level: int
+    version: str
+    # Its recorded data has users' credentials and a backup file.
+    has_users: bool
+
+
+RELEASES = [Release("f055d52", 1, "0.1.0", has_users=False), Release("1a15dda", 2, "0.1.0", has_users=True)]
+
+
+def run(*command: object, check: bool = True, stdin: str = "") -> subprocess.CompletedProcess[str]:
+    done = subprocess.run([str(word) for word in command], input=stdin, capture_output=True, text=True, timeout=PATIENCE)
+    if check and done.returncode:
+        sys.exit(f"{' '.join(done.args)}: exit code {done.returncode}\n{done.stderr}")
+    return done
+
+
+def until(what: str, condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + PATIENCE
+    while not condition():
+        if time.monotonic() > deadline:
+            logs = "".join(f"\n{log}:\n{log.read_text()[-1500:]}" for log in sorted(Path().glob("*.log")))
+            sys.exit(f"not within {PATIENCE} s: {what}{logs}")
+        time.sleep(0.1)
+
+
+def ask(programs: Path, *verb: object) -> Any:
+    """hactl's answer, or None while there is none."""
+    done = run(programs / "hactl", "--timeout", "2s", *verb, "-o", "json", check=False)
+    return json.loads(done.stdout) if done.returncode < 2 and done.stdout else None
+
+
+def level(programs: Path) -> int | None:
+    """None while no member answers. The first release names no level."""
+    status = ask(programs, "status")
+    return int(status.get("level", 1)) if status else None
+
+
+def get(url: str, token: str = "") -> tuple[int, str]:
+    """The status and the body, for the holder of the token or else for `admin`."""
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    tls.load_verify_locations("m1/ca.pem")
+    if not token:
+        tls.load_cert_chain("m1/admin.pem", "m1/admin.key")
+    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
+    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"} if token else {})
+    try:
+        with direct.open(request, timeout=PATIENCE) as answer:
+            return answer.status, answer.read().decode()
+    except urllib.error.HTTPError as refusal:
+        return refusal.code, refusal.read().decode()
+
+
+class Site(contextlib.AbstractContextManager["Site"]):
+    """A folder to work in, and the processes started there."""
+
+    def __init__(self, folder: Path) -> None:
+        folder.mkdir()
+        os.chdir(folder)
+        os.environ["HACTL_CONFIG"] = str(folder / "m1/hactl.toml")
+        self.running: dict[str, subprocess.Popen[bytes]] = {}
+
+    def start(self, name: str, program: Path) -> subprocess.Popen[bytes]:
+        self.stop(name)
+        with open(f"{name}.log", "w") as log:
+            self.running[name] = subprocess.Popen([program, "run", "--dir", name], stdout=log, stderr=log)
+        return self.running[name]
+
+    def stop(self, name: str) -> None:
+        if process := self.running.get(name):
+            process.terminate()
+            process.wait(PATIENCE)
+
+    def member(self, number: int, programs: Path) -> subprocess.Popen[bytes]:
+        return self.start(f"m{number}", programs / "ha-supervisord")
+
+    def __exit__(self, *_: object) -> None:
+        for process in self.running.values():
+            process.kill()
+            process.wait()
