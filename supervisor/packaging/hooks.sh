@@ -33,14 +33,16 @@ before_removal() {
     if [ "$package" = ha-agent ]; then remove_drop_ins; fi
 }
 
-# They let a unit start only while the holder has mounted its volumes. Without the holder it could never start again.
+# They let a unit start only on the holder's order, so it could never start again. agent/src/hold/unit_files.rs writes them.
 remove_drop_ins() {
-    for file in /etc/systemd/system/*.d/ha-agent-hold.conf; do
+    for file in /etc/systemd/system/*.d/50-ha-agent-guard.conf /run/systemd/system/*.d/51-ha-agent-mounts.conf; do
         [ -e "$file" ] || continue
         rm "$file"
         folder=$(dirname "$file")
         rmdir --ignore-fail-on-non-empty "$folder"
-        echo "warning: $(basename "$folder" .d) can now be started without its volumes; mask it if its instance runs on another server" >&2
+        case $file in /etc/*)
+            echo "warning: $(basename "$folder" .d) can now start without its volumes, also at boot; mask it if it runs elsewhere" >&2 ;;
+        esac
     done
 }
 
