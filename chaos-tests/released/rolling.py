@@ -37,33 +37,30 @@ def hactl_at_member_2(new: Path, *verb: str, stdin: str = "", check: bool = Fals
     return run(new / "hactl", "--context", "m1/second.toml", *verb, stdin=stdin, check=check)
 
 
-def newest_documents(new: Path) -> dict[str, object]:
-    """Valid documents that need level 3, each for one key alone."""
-    node, instance = (
-        json.loads(hactl_at_member_2(new, "export", name, "-o", "json", check=True).stdout) for name in ("node/node-4", "instance/web-1")
-    )
-    node["node"][0]["member"] = 3
-    instance["instance"][0]["units"] = ["web.service"]
-    return {
-        "units": instance,
-        "member": node,
+def use_newest_keys(new: Path) -> Iterator[tuple[str, subprocess.CompletedProcess[str]]]:
+    """Makes valid changes that need level 3, each for one key alone."""
+    instance = json.loads(hactl_at_member_2(new, "export", "instance/web-1", "-o", "json", check=True).stdout)["instance"][0]
+    del instance["boot"], instance["volumes"]
+    documents = {
+        "units": {"instance": [instance | {"units": ["web.service"]}]},
+        "member": {"node": [{"name": "small", "member": 3}]},
         "shared": {"provider": [{"name": "nas", "kind": "shared", "volumes": {"web": {"url": "nfs://127.56.0.200/web"}}}]},
-        "restarts_max": {"policy": [{"name": "patient", "services": {"restarts_max": 5}}]},
     }
+    for key, document in documents.items():
+        yield key, hactl_at_member_2(new, "apply", "--force", "-f", "-", stdin=json.dumps(document))
+    yield "restarts_max", hactl_at_member_2(new, "policy", "set", "patient", "services.restarts_max=5", "--reason", "upgrade")
 
 
 def newest_keys_are_refused(new: Path) -> Iterator[str]:
     """While member 1 alone is old."""
-    for key, document in newest_documents(new).items():
-        done = hactl_at_member_2(new, "apply", "--force", "-f", "-", stdin=json.dumps(document))
+    for key, done in use_newest_keys(new):
         said = " ".join(done.stderr.split())
         if not done.returncode or f"needs cluster level {LEVEL}" not in said or not said.endswith("ha-supervisord on m1"):
             yield f"`{key}` is not refused with the member to upgrade: {done.stdout}{said}"
 
 
 def newest_keys_are_accepted(new: Path) -> Iterator[str]:
-    for key, document in newest_documents(new).items():
-        done = hactl_at_member_2(new, "apply", "--force", "-f", "-", stdin=json.dumps(document))
+    for key, done in use_newest_keys(new):
         if done.returncode or f'"{key}"' not in run(new / "hactl", "export", "-o", "json").stdout:
             yield f"`{key}` is not stored at level {LEVEL}: {done.stderr}"
 
