@@ -151,7 +151,7 @@ agent-static: ## ha-agent as one static file for any Linux of this architecture
 	RUSTFLAGS='-C target-feature=+crt-static' $(CARGO) build --release --package ha-agent --target $(HOST)
 	ldd target/$(HOST)/release/ha-agent 2>&1 | grep -q 'statically linked'
 
-.PHONY: packages test-packages
+.PHONY: packages test-packages test-guide
 SHIPPED = --release --locked --bins --package supervisor --package hactl --package ha-agent --package provisioning
 packages: ## .deb, .rpm and a static tar archive in target/packages (PROGRAMS=DIR: pack those, build nothing; docs/install.md)
 ifndef PROGRAMS
@@ -161,5 +161,8 @@ endif
 	@rm -f target/packages/ha-*.deb target/packages/ha-*.rpm target/packages/ha-*.tar.gz
 	@supervisor/packaging/build "$(or $(PROGRAMS),target/release)" "$(or $(PROGRAMS),target/$(HOST)/release)" target/packages
 
-test-packages: $(if $(PROGRAMS),,programs) ## Play the guide with the packages under systemd, then alerts, upgrade and removal (root; PROGRAMS=DIR)
+test-packages: $(if $(PROGRAMS),,programs) ## Play docs/separate-members.md with the packages under systemd, then alerts, upgrade and removal (root; PROGRAMS=DIR)
 	@chaos-tests/packages/test "$(or $(PROGRAMS),target/debug)"
+
+test-guide: $(if $(PROGRAMS),,build) ## Play docs/getting-started.md as written in QEMU machines (root; PROGRAMS=DIR; STAGES="rejoin power-cut")
+	@chaos-tests/guide/test "$(or $(PROGRAMS),target/release)"

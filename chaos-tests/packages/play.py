@@ -19,6 +19,7 @@ SERVERS = {"db-1": "10.0.1.11", "db-2": "10.0.1.12", "spare-1": "10.0.1.13"}
 GROUPS = {"members": MEMBERS, "servers": SERVERS}
 # ipmi_sim lacks cipher suite 17, so we do what the guide says to do with such a BMC.
 OLD_BMC = "--cipher-suite 3"
+PAGE = "separate-members.md"
 COMMANDS_MAX, WORDS_MAX = 25, 1500
 notices: list[tuple[str, str]] = []
 
@@ -59,8 +60,8 @@ def play(text: str, typed: str = "", on: str = "") -> list[str]:
     """Runs the commands of a text. Returns each one's output."""
     outputs: list[str] = []
     for name, command in commands(text, on):
-        if command == "ha-agent join ...":
-            command = printed_join(name, "".join(outputs))
+        if command.startswith("ha-agent join ..."):
+            command = command.replace("ha-agent join ...", printed_join(name, "".join(outputs)))
         if command == "hactl spare list --watch":
             command = f"exec 3< <(exec timeout 120 {command} 2>&1); grep -m1 '^spare-1  *[a-z]*  *off ' <&3; kill $!"
         command = command.replace("node add", f"node add {OLD_BMC}")
@@ -80,18 +81,31 @@ def all_members_are_up() -> None:
     until("the leader hears all members", lambda: len(re.findall(r"^ha_member_up.* 1$", scrape(), re.M)) == 3)
 
 
+def install_services() -> None:
+    """The page's two services, which do nothing but record each start."""
+    for name in SERVERS:
+        for service in "orders", "billing":
+            unit = f"[Service]\nExecStartPre=sh -c 'echo {service} >> /var/lib/starts'\nExecStart=sleep infinity\n"
+            hosts[name].run(f"touch /var/lib/starts; cat > /etc/systemd/system/{service}.service", unit)
+
+
+def starts() -> dict[str, list[str]]:
+    """The services that each server has ever started, also if it is off now."""
+    return {name: (hosts[name].root / "var/lib/starts").read_text().split() for name in SERVERS}
+
+
 def the_guide_leads_to_an_armed_cluster() -> None:
-    guide = Path("docs/getting-started.md").read_text()
-    # `lab inside` plays the other set-up, which needs volumes that move.
-    setup, inside = (section("getting-started.md", title) for title in ("Separate members", "Three servers and a spare"))
+    guide, setup = Path("docs", PAGE).read_text(), section(PAGE, "Set it up")
     print(f"to an armed cluster: {count(setup)} commands, {len(setup.split())} words; the whole page: {len(guide.split())} words")
     assert count("```console\nmembers# a && b \\\n --c\nsup-1# d | e; f\n```") == 9
-    assert max(count(setup), count(inside)) <= COMMANDS_MAX and len(guide.split()) <= WORDS_MAX and OLD_BMC in setup
+    assert count(setup) <= COMMANDS_MAX and len(guide.split()) <= WORDS_MAX and OLD_BMC in setup
     for name, bmc in bmcs.items():
         # A container has no firmware of its own.
         hosts[name].run("mount -t tmpfs none /sys/class; mkdir -p /sys/class/dmi/id\n"
                         f"echo {uuid.UUID(bytes_le=bytes.fromhex(bmc.guid))} > /sys/class/dmi/id/product_uuid")
+    install_services()
     said = "".join(play(setup, PASSWORD))
+    assert starts() == {"db-1": ["orders"], "db-2": ["billing"], "spare-1": []}, "the drilled spare must start nothing"
     assert said.count("UUID matches") == said.count("3 of 3 members receive") == 3 and "warning:" not in said
     assert "sent a shutdown notice" in sh(f"journalctl --root {hosts['spare-1'].root}")
     for name in MEMBERS:
@@ -123,7 +137,8 @@ def the_example_inventory_is_valid() -> None:
 
 
 def the_rehearsal_moves_an_instance_and_back() -> None:
-    play(section("getting-started.md", "Rehearse a failover"))
+    play(section(PAGE, "Rehearse a failover"))
+    assert starts() == {"db-1": ["orders"] * 2, "db-2": ["billing"], "spare-1": ["orders"]}
 
 
 def monitoring_is_set_up() -> None:
@@ -155,6 +170,7 @@ def a_dead_server_is_replaced_and_reported() -> None:
     hosts["db-2"].kill(hang=True)
     until("the webhook hears of the end", lambda: ("HaFailoverDone", "event") in notices)
     assert not hosts["db-2"].is_on() and hosts["spare-1"].is_on()
+    assert starts()["spare-1"] == ["orders", "billing"], "the spare must start billing, and not the instance that it had before"
     until("the alert fires", lambda: fires("HaFailoverHappened"))
     for name in MEMBERS:
         until("the end is logged", partial(hosts[name].succeeds, "journalctl -u ha-supervisord -g 'billing runs on spare-1'"))
@@ -208,6 +224,7 @@ def an_upgrade_with_renewed_certificates_moves_nothing() -> None:
     assert facts("ha_(?:instance_info|failover_start|armed)") == placed and not facts("ha_certificate_expiry") & dates
     assert scrape().count('ha_failover_total{result="done"} 0') == 3, "a restart counted old failovers"
     assert notices.count(("HaFailoverDone", "event")) == 1
+    assert starts()["db-1"] == ["orders"] * 2 and hosts["db-1"].succeeds("systemctl is-active orders"), "the upgrade touched the service"
 
 
 def removal_keeps_data_and_endangers_no_server() -> None:

@@ -1,4 +1,4 @@
-//! The first part of `docs/getting-started.md`: its commands and its inventory.
+//! The set-up in `docs/members-inside.md`: its commands and its inventory.
 //!
 //! Why it exists: the lab with members inside is set up by what the guide shows, so the guide cannot be wrong unnoticed.
 //! What it never does: run a command.
@@ -8,7 +8,7 @@ use crate::demo::error::system;
 use crate::rack::description::MachineDescription;
 use std::path::Path;
 
-const TITLE: &str = "\n## Three servers and a spare\n";
+const TITLE: &str = "\n## Set it up\n";
 /// All commands are typed in the first instance.
 const PROMPT: &str = "web-1# ";
 
@@ -23,7 +23,7 @@ pub(super) struct Guide {
 
 impl Guide {
     pub(super) fn read() -> Result<Guide, DemoError> {
-        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/getting-started.md");
+        let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/members-inside.md");
         let page = std::fs::read_to_string(&file).map_err(system(format!("read {}", file.display())))?;
         Guide::parse(&page).ok_or_else(|| {
             DemoError::Unexpected(format!(
