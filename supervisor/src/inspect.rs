@@ -3,6 +3,8 @@
 use crate::config::{Config, Home, host_port};
 use crate::expiry::Validity;
 use crate::notices::webhook::{self, WebhookError};
+use crate::ownership::{self, Cause, Owner};
+use crate::service;
 use policies::{Wall, causes};
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
@@ -10,7 +12,7 @@ use std::os::unix::fs::MetadataExt;
 
 /// One sentence for each finding, with the next step.
 pub fn warnings(home: &Home, now: Wall) -> Vec<String> {
-    let mut warnings = foreign_files(home);
+    let mut warnings = unusable_files(home);
     warnings.extend(open_keys(home));
     warnings.extend(uncertified_address(home));
     if home.admin_cert().exists() {
@@ -44,36 +46,29 @@ fn uncertified_address(home: &Home) -> Option<String> {
     })
 }
 
-/// Files that root can use and the service cannot: it runs as the directory's owner. Whoever opens a missing file reports that.
-fn foreign_files(home: &Home) -> Vec<String> {
-    let Some(dir) = home.dir().metadata().ok().filter(|dir| dir.uid() != 0) else { return vec![] };
-    let files = [
-        home.config(),
-        home.ca_cert(),
-        home.member_cert(),
-        home.member_key(),
-        home.seal_key(),
-        home.tokens(),
-        home.console_cert(),
-        home.console_key(),
-        home.webhook(),
-        home.store(),
-        home.flight(),
-    ];
-    let foreign = files.iter().filter(|path| {
-        path.metadata().is_ok_and(|file| {
-            let rights = if file.gid() == dir.gid() { file.mode() >> 3 } else { file.mode() };
-            let needed = if file.is_dir() { 0o7 } else { 0o4 };
-            file.uid() != dir.uid() && rights & needed != needed
-        })
-    });
-    let fix = format!("chown -R --reference={}", home.dir().display());
-    foreign
-        .map(|path| {
-            format!(
-                "the service cannot use {0}, which belongs to another user; run `{fix} {0}`",
-                path.display()
-            )
-        })
-        .collect()
+/// Files that root can use and the service cannot. Outside the unit's directory, the member runs as the directory's owner.
+fn unusable_files(home: &Home) -> Vec<String> {
+    let service = match service::owner_of(home) {
+        Ok(service) => service,
+        Err(error) => return vec![causes(&error)],
+    };
+    let dir = home.dir().metadata().ok().filter(|dir| dir.uid() != 0);
+    let Some(owner) = service.or(dir.map(|dir| Owner { uid: dir.uid(), gid: dir.gid() })) else {
+        return vec![];
+    };
+    let unusable = ownership::unusable(home, owner);
+    let finding = |cause: Cause| {
+        let paths = unusable.iter().filter(|it| it.cause == cause).map(|it| it.path.display().to_string());
+        let paths = Some(paths.collect::<Vec<_>>().join(" ")).filter(|it| !it.is_empty())?;
+        let (why, fix) = match (cause, service) {
+            (Cause::Mode, _) => ("mode", format!("chmod -R u+rwX {paths}")),
+            (Cause::Owner, Some(_)) => ("owner", "ha-supervisord fix-owner".to_owned()),
+            (Cause::KeptOwner, _) => ("owner", format!("chown {}:{} {paths}", owner.uid, owner.gid)),
+            (Cause::Owner, None) => {
+                ("owner", format!("chown -R --reference={} {paths}", home.dir().display()))
+            }
+        };
+        Some(format!("the service (user id {}) cannot use {paths}: wrong {why}; run `{fix}`", owner.uid))
+    };
+    [Cause::Owner, Cause::KeptOwner, Cause::Mode].into_iter().filter_map(finding).collect()
 }

@@ -31,6 +31,7 @@ pub mod metrics;
 pub mod notices;
 pub mod notify;
 pub mod outside;
+pub mod ownership;
 #[doc(hidden)]
 pub mod parse;
 pub mod pki;

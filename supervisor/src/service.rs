@@ -1,11 +1,30 @@
-//! `--start` of `ha-supervisord init` and `join`: runs the commands that an operator would otherwise type next.
+//! The member as a systemd service: its user, the wait for its addresses at boot, and `--start` of `init` and `join`,
+//! which runs the commands that an operator would otherwise type next.
 
-use crate::config::Home;
+use crate::config::{Config, Home};
+use crate::ownership::Owner;
+use nix::unistd::{User, getegid, geteuid};
+use std::io::ErrorKind;
+use std::net::{IpAddr, UdpSocket};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// The directory that the systemd unit runs.
 pub const SERVICE_DIR: &str = "/var/lib/ha";
 pub const START: &str = "systemctl enable --now ha-supervisord";
+/// The user that the systemd unit runs as.
+pub const SERVICE_USER: &str = "ha";
+
+/// How long one start of the unit waits for an address. The unit gives up after five starts within 60 s. With a shorter
+/// wait than 12 s, a late address would reach that limit, which is meant for a broken store.
+pub const ADDRESS_WAIT: Duration = Duration::from_secs(15);
+
+#[derive(Debug, thiserror::Error)]
+#[error("cannot look up the user {name}; check `getent passwd {name}`")]
+pub struct UserError {
+    name: String,
+    source: nix::Error,
+}
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -19,6 +38,33 @@ pub struct NotStarted {
 
 pub fn is_service(home: &Home) -> bool {
     *home == Home::new(SERVICE_DIR)
+}
+
+pub fn user(name: &str) -> Result<Option<Owner>, UserError> {
+    let user = User::from_name(name).map_err(|source| UserError { name: name.to_owned(), source })?;
+    Ok(user.map(|user| Owner { uid: user.uid.as_raw(), gid: user.gid.as_raw() }))
+}
+
+/// Who runs the member, if this is the unit's directory. Whoever is not root and works there is that user.
+pub fn owner_of(home: &Home) -> Result<Option<Owner>, UserError> {
+    match (is_service(home), geteuid().is_root()) {
+        (false, _) => Ok(None),
+        (true, true) => user(SERVICE_USER),
+        (true, false) => Ok(Some(Owner { uid: geteuid().as_raw(), gid: getegid().as_raw() })),
+    }
+}
+
+/// An address that the member listens on and this machine does not have yet. The member's start reports all other faults.
+pub fn missing_address(config: &Config) -> Option<IpAddr> {
+    let member = &config.member;
+    let sockets = [member.member_socket().ok(), member.api_socket().ok(), member.heartbeat_socket().ok()];
+    let mut sockets = sockets.into_iter().chain([member.boot_listen, config.console.listen]).flatten();
+    let missing = sockets.find(|socket| {
+        let mut any_port = *socket;
+        any_port.set_port(0);
+        UdpSocket::bind(any_port).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+    });
+    missing.map(|socket| socket.ip())
 }
 
 pub fn member_add(id: u64, member_addr: &str, api_addr: &str) -> String {

@@ -10,14 +10,15 @@ use std::io::{BufRead, IsTerminal, Read, Write};
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 use supervisor::auth::{Role, Tokens, create_token};
 use supervisor::config::{Config, Home};
 use supervisor::expiry::Validity;
 use supervisor::init::{self, Addresses};
 use supervisor::notices::{Notice, Status, webhook};
 use supervisor::seal::Seal;
-use supervisor::service::{self, SERVICE_DIR};
-use supervisor::{clock, daemon, files, inspect, recovery, renewal, telemetry, tls};
+use supervisor::service::{self, SERVICE_DIR, SERVICE_USER};
+use supervisor::{clock, daemon, files, inspect, ownership, recovery, renewal, telemetry, tls};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
@@ -108,6 +109,16 @@ enum Verb {
     Check {
         #[command(flatten)]
         dir: Dir,
+    },
+    /// Give a member's directory to the service's user. The unit does this before each start.
+    ///
+    /// Links are not followed. Root keeps what the member does not need, and ca.key if that belongs to root.
+    FixOwner {
+        #[command(flatten)]
+        dir: Dir,
+        /// The user that runs the member.
+        #[arg(long, default_value = SERVICE_USER)]
+        user: String,
     },
     /// Renew this member's certificates for ten years. A running member does that by itself in their last year.
     ///
@@ -215,7 +226,7 @@ struct Addrs {
     /// host:port for the HTTPS API (TCP).
     #[arg(long, required_unless_present = "host")]
     api_addr: Option<String>,
-    /// host:port for heartbeats (UDP).
+    /// host:port for heartbeats (UDP) and for the nodes' holders (TCP).
     #[arg(long, required_unless_present = "host")]
     heartbeat_addr: Option<String>,
     /// The member's failure domain (a site, a room, a rack).
@@ -268,7 +279,7 @@ fn carry_out(verb: Verb) -> Result<()> {
             say(&after_recovery(&home, &config, &events))
         }
         Verb::Restore { file, key, dir, addrs, gone } => {
-            let (home, mut confirm) = (Home::new(dir.dir), |it: &raft_store::Member| gone.confirm(it));
+            let (home, mut confirm) = (new_home(dir, false)?, |it: &raft_store::Member| gone.confirm(it));
             let (config, events) =
                 runtime()?.block_on(recovery::restore(&home, (&file, &key), addrs.into(), &mut confirm))?;
             say(&after_recovery(&home, &config, &events))?;
@@ -279,6 +290,7 @@ fn carry_out(verb: Verb) -> Result<()> {
             ))
         }
         Verb::Check { dir } => check(&Home::new(dir.dir)),
+        Verb::FixOwner { dir, user } => fix_owner(&Home::new(dir.dir), &user),
         Verb::Renew { dir } => renew(&Home::new(dir.dir)),
         Verb::Webhook { dir, verb } => manage_webhook(&Home::new(dir.dir), verb),
         Verb::Completion { shell } => {
@@ -313,7 +325,25 @@ fn new_home(dir: Dir, start: bool) -> Result<Home> {
         !start || service::is_service(&home),
         "the service runs in {SERVICE_DIR}; leave out --dir or --start"
     );
+    // On a new file system the directory is root's, and so would be every file in it.
+    if let Some(owner) = service::owner_of(&home)?
+        && !home.config().exists()
+    {
+        ownership::prepare(&home, owner)?;
+    }
     Ok(home)
+}
+
+fn fix_owner(home: &Home, user: &str) -> Result<()> {
+    require_member(home)?;
+    let owner = service::user(user)?.with_context(|| {
+        format!("there is no user {user}; run `systemd-sysusers ha-supervisor.conf`, or give --user")
+    })?;
+    ensure!(owner.uid != 0, "{user} is root; give --user the unprivileged user that runs the member");
+    match ownership::fix(home, owner)? {
+        0 => Ok(()),
+        changed => say(&format!("Gave {changed} files in {} to user {user}.\n", home.dir().display())),
+    }
 }
 
 fn invite(home: &Home, id: MemberId, addresses: Addresses, out: Option<PathBuf>) -> Result<()> {
@@ -427,11 +457,16 @@ fn renew(home: &Home) -> Result<()> {
     )
 }
 
-fn configuration(home: &Home) -> Result<Config> {
+fn require_member(home: &Home) -> Result<()> {
     let dir = home.dir().display();
     let exists =
         home.config().try_exists().with_context(|| format!("cannot enter {dir}; run this as root"))?;
     ensure!(exists, "{dir} has no config.toml; run `ha-supervisord init` or `join` first, or give --dir");
+    Ok(())
+}
+
+fn configuration(home: &Home) -> Result<Config> {
+    require_member(home)?;
     Ok(Config::load(home)?)
 }
 
@@ -459,6 +494,9 @@ fn run(home: &Home) -> Result<()> {
     for warning in warnings {
         tracing::warn!("{warning}");
     }
+    if std::env::var_os("NOTIFY_SOCKET").is_some() {
+        wait_for_addresses(&config);
+    }
     runtime()?.block_on(async {
         let (stopper, stop) = watch::channel(false);
         let mut terminate = signal(SignalKind::terminate()).context("cannot handle SIGTERM")?;
@@ -476,6 +514,18 @@ fn run(home: &Home) -> Result<()> {
             () = signals => Ok(()),
         }
     })
+}
+
+/// After a power cut the switch or the DHCP server may come up after this machine.
+fn wait_for_addresses(config: &Config) {
+    let Some(address) = service::missing_address(config) else { return };
+    tracing::warn!(
+        "this machine does not have {address}; waiting for it. Check `ip address` and config.toml"
+    );
+    let deadline = Instant::now() + service::ADDRESS_WAIT;
+    while service::missing_address(config).is_some() && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(200));
+    }
 }
 
 fn start_command(home: &Home) -> String {

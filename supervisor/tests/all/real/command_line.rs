@@ -84,6 +84,40 @@ async fn what_root_writes_belongs_to_the_owner_of_the_directory() {
 }
 
 #[tokio::test]
+async fn check_names_a_file_deep_in_the_store_and_a_wrong_mode() {
+    let script = "mkdir -p store/history; touch store/history/db; chown -R 4242 .
+        chown 0 store/history/db ca.key; chmod 644 store/history/db; chmod 0 seal.key; ha check --dir .";
+    let member = member_aged(0);
+    let said = sh(member.path(), script).await.expect("this test needs root");
+    let fixes: Vec<&str> = said.split('`').skip(1).step_by(2).collect();
+    let expected =
+        ["chown -R --reference=. ./store/history/db", "chown 4242:0 ./ca.key", "chmod -R u+rwX ./seal.key"];
+    assert_eq!(fixes, expected, "{said}");
+    let said = sh(member.path(), &format!("{}; ha check --dir .", fixes.join("; "))).await.unwrap();
+    assert!(said.ends_with("good\n"), "{said}");
+}
+
+#[tokio::test]
+async fn fix_owner_changes_only_what_is_the_members() {
+    let dir = tempfile::tempdir().unwrap();
+    let script = "ha init --dir a --cluster prod --host 127.0.0.1
+        mkdir -p outside a/store/history a/lost+found a/.ssh; touch outside/one outside/two a/store/history/db a/bundle
+        ln -s ../outside a/flight; ln -s ../../outside/one a/store/link; ln outside/two a/tokens.toml
+        chown 4242 a/.ssh a/seal.key outside/one
+        ha fix-owner --dir a --user nobody";
+    sh(dir.path(), script).await.expect("this test needs root");
+    let left = sh(dir.path(), "find a outside ! -user nobody | LC_ALL=C sort | xargs").await.unwrap();
+    let kept = "a/bundle a/ca.key a/flight a/lost+found a/store/link a/tokens.toml outside outside/one outside/two\n";
+    assert_eq!(left, kept);
+    let moved = "chown 4242 a/ca.key; ha fix-owner --dir a --user nobody; stat -c %U a/ca.key";
+    assert!(sh(dir.path(), moved).await.unwrap().ends_with("nobody\n"));
+    let refused = sh(dir.path(), "ha fix-owner --dir outside --user nobody").await.unwrap_err();
+    assert!(refused.contains("has no config.toml"), "{refused}");
+    let refused = sh(dir.path(), "ha fix-owner --dir a --user no-such-user").await.unwrap_err();
+    assert!(refused.contains("there is no user no-such-user"), "{refused}");
+}
+
+#[tokio::test]
 async fn a_test_notice_shows_how_the_webhook_answers_and_never_its_url() {
     let member = member_aged(0);
     let (dir, test) = (member.path(), "ha webhook test --dir .");
