@@ -1,0 +1,77 @@
+"""The units and the packages' hooks under systemd: new mounts, other user ids, a late address, upgrade and removal."""
+
+import sys
+from pathlib import Path
+
+from machines import sh, site, until
+
+WORK = Path(sys.argv[1])
+# What `make packages` of earlier releases wrote. A site may have raised the revision.
+RELEASED = ["0.1.0-1", "0.1.0-99"]
+NEW_MOUNT = "mkdir /srv/volume; echo /srv/volume /var/lib/ha none bind,nofail >> /etc/fstab; systemctl daemon-reload; mount /var/lib/ha"
+
+
+def the_packages_upgrade_those_of_earlier_releases() -> None:
+    for package in "ha-supervisor", "ha-agent", "ha-storage":
+        deb = sh(f"dpkg-deb --field {WORK}/packages/{package}_*.deb Version").strip()
+        rpm = sh(f"rpm --query --queryformat '%{{EVR}}' --package {WORK}/packages/{package}-*.rpm")
+        for released in RELEASED:
+            sh(f"dpkg --compare-versions {deb} gt {released}")
+            assert sh(f"""rpm --eval '%{{lua: print(rpm.vercmp("{rpm}", "{released}"))}}'""") == "1\n", rpm
+
+
+def members_start_on_new_mounts() -> None:
+    for host in first, second:
+        host.run(f"apt-get install -y ./ha-supervisor_*.deb; {NEW_MOUNT}; test $(stat -c %U /var/lib/ha) = root")
+    first.run("ha-supervisord init --cluster prod --host 10.0.0.1 --start")
+    first.run("ha-supervisord invite --id 2 --host 10.0.0.2 | ssh node-2 ha-supervisord join --start")
+    for host in first, second:
+        assert host.run("stat -c %U:%a /var/lib/ha; find /var/lib/ha ! -user ha") == "ha:700\n"
+        assert host.run("ha-supervisord check").endswith(": good\n")
+
+
+def another_owner_is_named_by_check_and_mended_by_the_unit() -> None:
+    for owner in "4242:4242", "root:root":
+        second.run(f"systemctl stop ha-supervisord; chown -R {owner} /var/lib/ha")
+        said = second.run("ha-supervisord check")
+        assert "/var/lib/ha/member.key" in said and "run `ha-supervisord fix-owner`" in said and "good" not in said
+        assert second.run("systemctl start ha-supervisord; ha-supervisord check").endswith(": good\n")
+
+
+def root_keeps_the_key_that_it_took() -> None:
+    first.run("chown root /var/lib/ha/ca.key; systemctl restart ha-supervisord; test $(stat -c %U /var/lib/ha/ca.key) = root")
+    fix = first.run("ha-supervisord check").split("`")[1]
+    assert first.run(f"{fix}; ha-supervisord check").endswith(": good\n")
+
+
+def a_member_does_not_start_without_its_mount() -> None:
+    second.run("systemctl stop var-lib-ha.mount; systemctl mask --runtime var-lib-ha.mount")
+    assert "var-lib-ha.mount" in second.run("! systemctl start ha-supervisord")
+    second.run("systemctl unmask --runtime var-lib-ha.mount; systemctl start ha-supervisord; mountpoint /var/lib/ha")
+
+
+def a_member_returns_after_a_power_cut_although_its_address_is_late() -> None:
+    second.kill()
+    sh(f"ip address delete {second.address}/32 dev lo")
+    second.start()
+    restarted = "test $(systemctl show --value -p NRestarts ha-supervisord) -ge 6"
+    until("it has tried more often than the unit's start limit", lambda: second.succeeds(restarted), 300)
+    sh(f"ip address add {second.address}/32 dev lo")
+    until("it runs", lambda: second.succeeds("systemctl is-active ha-supervisord"))
+    until("the cluster has a quorum", lambda: second.succeeds("hactl disarm --reason back"))
+    assert sh(f"ss -Hltn src {second.address}:7301"), "it does not listen for holders"
+
+
+with site(WORK, {"node-1": "10.0.0.1", "node-2": "10.0.0.2"}) as hosts:
+    first, second = hosts.values()
+    for step in [
+        the_packages_upgrade_those_of_earlier_releases,
+        members_start_on_new_mounts,
+        another_owner_is_named_by_check_and_mended_by_the_unit,
+        root_keeps_the_key_that_it_took,
+        a_member_does_not_start_without_its_mount,
+        a_member_returns_after_a_power_cut_although_its_address_is_late,
+    ]:
+        print(f"\n=== {step.__name__.replace('_', ' ')}")
+        step()
+print("\nall passed")
