@@ -62,6 +62,35 @@ def a_member_returns_after_a_power_cut_although_its_address_is_late() -> None:
     assert sh(f"ss -Hltn src {second.address}:7301"), "it does not listen for holders"
 
 
+def an_upgrade_restarts_the_holder_and_not_its_service() -> None:
+    key = "5a" * 32
+    second.run("cat > /etc/systemd/system/web.service", "[Service]\nExecStart=sleep infinity\n")
+    second.run(f"apt-get install -y ./ha-agent_*.deb; umask 077; echo {key} > /etc/ha-agent/key")
+    second.run("cat > /etc/ha-agent/agent.toml", """node = "node-2"
+        key_file = "/etc/ha-agent/key"
+        paths = [{ name = "a", members = ["10.0.0.1:7301", "10.0.0.2:7301"] }]
+        hold = { units = ["web.service"] }""")
+    second.run("systemctl enable --now ha-agent ha-agent-hold")
+    first.run("hactl apply --force -f -", f"""node = [{{ name = "node-2", agent_key = "{key}" }}]
+        instance = [{{ name = "web", node = "node-2", units = ["web.service"] }}]""")
+    until("the holder starts the service", lambda: second.succeeds("systemctl is-active web"))
+
+    def runs() -> list[str]:
+        return second.run("systemctl show --value -p InvocationID ha-agent-hold web").split()
+
+    holder, service = runs()
+    second.run("apt-get install -y ./next/ha-agent_*.deb; systemctl is-active ha-agent-hold; systemctl is-enabled ha-agent-hold")
+    assert runs()[0] != holder and runs()[1] == service
+
+
+def removal_disables_the_holder_and_deletes_only_its_drop_ins() -> None:
+    drop_ins = "find /etc/systemd/system/web.service.d -type f -printf '%f\\n'"
+    assert "ha-agent" in second.run(f"echo '[Unit]' > /etc/systemd/system/web.service.d/own.conf; {drop_ins}")
+    assert "warning: web.service can now start" in second.run("systemctl stop ha-agent; apt-get remove -y ha-agent")
+    assert second.run(f"{drop_ins}; find /etc/systemd/system /run/systemd/system -name '*ha-agent*'") == "own.conf\n"
+    second.run("systemctl is-active web; if systemctl is-active ha-agent-hold; then false; fi; rm -r /run/ha; systemctl restart web")
+
+
 with site(WORK, {"node-1": "10.0.0.1", "node-2": "10.0.0.2"}) as hosts:
     first, second = hosts.values()
     for step in [
@@ -71,6 +100,8 @@ with site(WORK, {"node-1": "10.0.0.1", "node-2": "10.0.0.2"}) as hosts:
         root_keeps_the_key_that_it_took,
         a_member_does_not_start_without_its_mount,
         a_member_returns_after_a_power_cut_although_its_address_is_late,
+        an_upgrade_restarts_the_holder_and_not_its_service,
+        removal_disables_the_holder_and_deletes_only_its_drop_ins,
     ]:
         print(f"\n=== {step.__name__.replace('_', ' ')}")
         step()
