@@ -45,9 +45,9 @@ def root_keeps_the_key_that_it_took() -> None:
 
 
 def a_member_does_not_start_without_its_mount() -> None:
-    second.run("systemctl stop var-lib-ha.mount; systemctl mask --runtime var-lib-ha.mount")
-    assert "var-lib-ha.mount" in second.run("! systemctl start ha-supervisord")
-    second.run("systemctl unmask --runtime var-lib-ha.mount; systemctl start ha-supervisord; mountpoint /var/lib/ha")
+    second.run("systemctl stop var-lib-ha.mount; sed -i 's/none bind,/ext4 /' /etc/fstab; systemctl daemon-reload")
+    assert "A dependency job" in second.run("! systemctl start ha-supervisord")
+    second.run("sed -i 's/ext4 /none bind,/' /etc/fstab; systemctl daemon-reload; systemctl start ha-supervisord; mountpoint /var/lib/ha")
 
 
 def a_member_returns_after_a_power_cut_although_its_address_is_late() -> None:
