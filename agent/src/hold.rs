@@ -60,7 +60,9 @@ fn wait_for_section(file: &Path, config: Config) -> Result<Config, String> {
         return Ok(config);
     }
     if unit_files::has_guards()? {
-        unit_files::set_guards(RunDir::lock(default.run_dir())?.path(), &[])?;
+        let run_dir = RunDir::lock(default.run_dir())?;
+        unit_files::set_runtime(run_dir.path(), &unit_files::Files::new())?;
+        unit_files::set_guards(run_dir.path(), &[])?;
     }
     say(format_args!("{} has no section [hold]; waiting for one", file.display()));
     let mut last_error = String::new();

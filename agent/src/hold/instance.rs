@@ -225,6 +225,7 @@ impl Instance {
         let paths = self.record.service.mounts.iter().map(|it| &it.mount.path);
         self.record.warnings =
             paths.filter_map(mounts::mounted_at_boot).chain(self.forbidden(node)).collect();
+        self.record.warnings.extend(node.announcer.failures());
         self.drop_surplus(node)?;
         // Trouble with an address does not keep a service that has run from being watched.
         let has_run = self.record.reached >= Some(Milestone::AddressesAdded);

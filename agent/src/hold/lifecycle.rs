@@ -156,11 +156,16 @@ impl Lifecycle {
             self.reset_mending();
         }
         if let Phase::Restarting { since, why, stop_from } = self.phase.clone() {
-            if seen.limits.is_none() {
+            let Some(Supervision { start_max, .. }) = seen.limits else {
                 self.phase = Phase::Unsupervised { why };
                 return None;
-            }
+            };
             if let Some(at) = units.iter().rposition(|it| !is_down(it)).filter(|at| *at >= stop_from) {
+                if has_lasted(since, start_max.max(SLOW_START), now) {
+                    let why = format!("its units do not stop, so it cannot be restarted: {why}");
+                    self.phase = Phase::GivenUp { why, works_since: None };
+                    return None;
+                }
                 return Some(Action::Stop(at));
             }
             if !has_lasted(since, RESTART_PAUSE, now) {

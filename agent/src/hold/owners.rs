@@ -25,11 +25,14 @@ fn look_up(database: &str, key: &str) -> Option<(String, u32)> {
 
 /// Those that the units run as, and those that own the mounts' roots. Root is the same everywhere.
 pub(super) fn find(units: &[Unit], paths: &[MountPath]) -> Owners {
-    let roots = Vec::from_iter(paths.iter().filter_map(|path| std::fs::metadata(path.as_str()).ok()));
-    let ids = |database: &str, property: &str, of_root: fn(&std::fs::Metadata) -> u32| {
-        let named =
-            units.iter().filter(|it| it.get("DynamicUser") != "yes").map(|it| it.get(property).to_owned());
-        let keys = named.filter(|it| !it.is_empty()).chain(roots.iter().map(|it| of_root(it).to_string()));
+    let units = Vec::from_iter(units.iter().filter(|it| it.get("DynamicUser") != "yes"));
+    // Debian's PostgreSQL has no `User=`: it changes its user itself.
+    let processes = units.iter().map(|it| it.get("MainPID")).filter(|pid| !pid.is_empty());
+    let owned = processes.map(|pid| format!("/proc/{pid}")).chain(paths.iter().map(ToString::to_string));
+    let owned = Vec::from_iter(owned.filter_map(|path| std::fs::metadata(path).ok()));
+    let ids = |database: &str, property: &str, id_of: fn(&std::fs::Metadata) -> u32| {
+        let named = units.iter().map(|it| it.get(property).to_owned()).filter(|it| !it.is_empty());
+        let keys = named.chain(owned.iter().map(|it| id_of(it).to_string()));
         keys.filter_map(|key| look_up(database, &key)).filter(|(_, id)| *id != 0).collect()
     };
     Owners { users: ids("passwd", "User", MetadataExt::uid), groups: ids("group", "Group", MetadataExt::gid) }

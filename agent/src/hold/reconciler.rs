@@ -112,6 +112,12 @@ impl Reconciler {
             Ok(allowed) if allowed != node.allowed => {
                 say(format_args!("[hold] has changed"));
                 (node.allowed, self.spare.order) = (allowed, None);
+                // A unit that is no longer allowed must not stay tied to a mount that it was only prepared for.
+                let held = self.instance.iter().map(|it| &it.record.service);
+                let files = held.flat_map(|it| unit_files::of_service(node.run_dir.path(), it)).collect();
+                if let Err(error) = unit_files::keep_runtime(node.run_dir.path(), &files) {
+                    node.complain(&error);
+                }
             }
             Ok(_) => {}
             Err(error) => node.complain(&format!("{}; keeping the old [hold]", causes(&error))),

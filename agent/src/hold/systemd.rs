@@ -10,7 +10,7 @@ const REQUEST_MAX: Duration = Duration::from_secs(30);
 const STOP_MAX: Duration = Duration::from_secs(10);
 
 const PROPERTIES: &str = "--property=Id,LoadState,ActiveState,SubState,Result,Job,InvocationID,Type,User,Group,\
-                          DynamicUser,ExecStart,RootDirectory,RootImage,DropInPaths,Requires";
+                          MainPID,DynamicUser,ExecStart,RootDirectory,RootImage,DropInPaths,Requires";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Activity {

@@ -101,6 +101,13 @@ pub(super) fn set_runtime(run_dir: &Path, files: &Files) -> Result<(), String> {
     replace(run_dir, &present(RUNTIME, BINDING)?, files)
 }
 
+/// Removes the holder's files in `/run` other than these, and writes none.
+pub(super) fn keep_runtime(run_dir: &Path, files: &Files) -> Result<(), String> {
+    let mut surplus = present(RUNTIME, BINDING)?;
+    surplus.retain(|file| !files.contains_key(file));
+    replace(run_dir, &surplus, &Files::new())
+}
+
 /// Like [`set_runtime`], but to save a reload it leaves files of other instances, unless they are for a `related` unit.
 pub(super) fn ensure_runtime(run_dir: &Path, files: &Files, related: &[String]) -> Result<(), String> {
     let is_related = |file: &PathBuf| {

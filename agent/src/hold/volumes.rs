@@ -127,7 +127,15 @@ impl Instance {
         if surplus.is_empty() {
             return Ok(());
         }
-        self.stop_all_units(node)?;
+        let table = Table::read()?;
+        let is_mounted = |it: &TakenVolume| match table.at(&it.wanted.mount.path, it.connection.as_ref()) {
+            Found::Volume => true,
+            Found::Other { hides_volume, .. } => hides_volume,
+            Found::Nothing => false,
+        };
+        if surplus.iter().filter_map(|at| self.record.volumes.get(*at)).any(is_mounted) {
+            self.stop_all_units(node)?;
+        }
         let mut inner_first = Vec::from_iter(surplus.iter().filter_map(|at| self.record.volumes.get(*at)));
         inner_first.sort_by(|a, b| b.wanted.mount.path.cmp(&a.wanted.mount.path));
         inner_first.into_iter().try_for_each(|it| unmount(node, it))?;

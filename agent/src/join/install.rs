@@ -201,3 +201,28 @@ fn systemctl(verb: &str, unit: &str) -> Result<(), String> {
     };
     Err(format!("`systemctl {verb} {unit}` failed: {}", why.trim_end_matches(['.', '\n'])))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::join::tests::{code, node};
+
+    fn install(allowed: &str) -> Install {
+        let members = vec!["127.0.0.1:7301".parse().unwrap()];
+        let join = Join { node: node(), code: code(1), members, timeout: std::time::Duration::ZERO };
+        Install { join, dir: None, uuid: None, allowed: toml::from_str(allowed).unwrap() }
+    }
+
+    #[test]
+    fn a_new_file_has_the_section_and_an_old_one_gets_it_only_on_request() {
+        let (file, key_file, key) = (Path::new("/a/agent.toml"), Path::new("/a/key"), Key::new([7; 32]));
+        let (plain, asking) = (install(""), install("units = ['a\\x2db.service']\npaths = ['/srv']"));
+        for it in [&plain, &asking] {
+            let config = it.check(file, &it.configuration(key_file), key_file, &key).unwrap();
+            assert_eq!(config.hold.as_ref(), Some(&it.allowed));
+            assert_eq!(it.lacks_hold(file, Some(&asking.allowed)), Ok(false));
+        }
+        assert_eq!((plain.lacks_hold(file, None), asking.lacks_hold(file, None)), (Ok(false), Ok(true)));
+        assert!(asking.lacks_hold(file, Some(&plain.allowed)).unwrap_err().contains("b.service, /srv"));
+    }
+}

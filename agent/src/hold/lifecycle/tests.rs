@@ -12,6 +12,7 @@ struct Node {
     limits: Option<Supervision>,
     may_start: bool,
     starts_as: Activity,
+    stops_as: Activity,
 }
 
 fn down() -> Activity {
@@ -29,6 +30,7 @@ impl Node {
             limits: Some(LIMITS),
             may_start: true,
             starts_as: Activity::Active,
+            stops_as: down(),
         }
     }
 
@@ -53,7 +55,7 @@ impl Node {
             let seen = Observation { now, units: &self.units, has_check, limits, may_start };
             let (sign, at, activity) = match self.lifecycle.step(&seen) {
                 Some(Action::Start(at)) => ('+', at, self.starts_as.clone()),
-                Some(Action::Stop(at)) => ('-', at, down()),
+                Some(Action::Stop(at)) => ('-', at, self.stops_as.clone()),
                 None => continue,
             };
             self.set(at, activity);
@@ -130,6 +132,17 @@ fn three_failed_checks_in_a_row_restart_all_units() {
     node.expect(5, "-b-a+a+b", "starting");
     node.fail_check(10);
     node.expect(5, "", "starting");
+}
+
+#[test]
+fn a_unit_that_does_not_stop_ends_as_failed() {
+    let mut node = Node::running(true);
+    node.stops_as = Activity::Deactivating;
+    node.fail_check(3);
+    for (seconds, state) in [(3500, "restarting"), (200, "failed")] {
+        assert!(!node.run(seconds).contains('+'));
+        assert_eq!(node.lifecycle.state().word(), state);
+    }
 }
 
 #[test]

@@ -361,6 +361,9 @@ fn what_the_node_does_not_allow_is_refused_until_its_file_does() {
         assert_eq!(rig.state(refusal).reached, None);
         rig.expect_nothing();
     }
+    assert_eq!(rig.lacks(&with_units(&["web.service"])), "");
+    rig.leader.order(HolderOrder::Wait { why: "it is being fenced".into() });
+    assert!(!node.succeeds("systemctl start web"));
     rig.configure("[hold]\n");
     node.wait_until("systemctl start web");
 }
@@ -389,6 +392,10 @@ fn a_spare_names_what_it_lacks() {
     service.addresses[0].link = Some("bond9".parse().unwrap());
     service.owners.users.insert("daemon".into(), 4242);
     let lacks = rig.lacks(&service);
+    let check = || rig.node.attempt("ha-agent check --config /etc/ha-agent/agent.toml");
+    assert!(String::from_utf8_lossy(&check().stdout).contains("meta.service is a one-shot unit"));
+    rig.node.run("rm /etc/systemd/system/db-check.service; systemctl daemon-reload");
+    assert!(String::from_utf8_lossy(&check().stderr).contains("db-check.service is not installed"));
     for part in [
         "does not allow absent.service",
         "meta.service is a one-shot unit",
@@ -401,7 +408,7 @@ fn a_spare_names_what_it_lacks() {
     ] {
         assert!(lacks.contains(part), "{part}: {lacks}");
     }
-    let mut service = db();
+    service = Service { check: None, ..db() };
     service.mounts[0].source = VolumeSource::Provider;
     rig.leader.order(hold(1, &service));
     rig.state("the storage is down");
