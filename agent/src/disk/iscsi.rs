@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use vocabulary::{Chap, VolumeLogin};
+use vocabulary::{Chap, VolumeLogin, VolumeUrl};
 
 /// A lost volume fails its requests after about 4 s; the mirror's multipath device then holds them.
 const TIMES: &str = "\
@@ -25,14 +25,11 @@ node.session.err_timeo.tgt_reset_timeout = 3
 pub(super) const MODULES: [&str; 2] = ["iscsi_tcp", "sd_mod"];
 
 /// Portal, target and LUN of `iscsi://PORTAL/TARGET/LUN`. They become arguments of `iscsiadm`.
-fn parts(address: &str) -> io::Result<(&str, &str, u16)> {
+fn parts(address: &str) -> io::Result<(String, String, u32)> {
     let read = || {
-        let (portal, rest) = address.strip_prefix("iscsi://")?.split_once('/')?;
-        let (target, lun) = rest.split_once('/')?;
-        portal.parse::<std::net::SocketAddr>().ok()?;
-        let is_name = target.starts_with(|c: char| c.is_ascii_lowercase())
-            && target.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.:_".contains(&byte));
-        Some((portal, target, lun.parse().ok()?)).filter(|_| is_name)
+        let VolumeUrl::Iscsi { host, port, target, lun } = address.parse().ok()? else { return None };
+        // No host name: resolving one may need the disk that waits for this volume.
+        Some((std::net::SocketAddr::new(host.parse().ok()?, port).to_string(), target, lun))
     };
     read().ok_or_else(|| io::Error::other(format!("{address:?} is not the address of an iSCSI volume")))
 }
@@ -46,7 +43,7 @@ fn session(target: &str) -> Option<PathBuf> {
 pub(super) fn device(address: &str) -> Option<Disk> {
     let (_, target, lun) = parts(address).ok()?;
     let session =
-        session(target).filter(|it| text(it.join("state")).is_ok_and(|state| state == "LOGGED_IN"))?;
+        session(&target).filter(|it| text(it.join("state")).is_ok_and(|state| state == "LOGGED_IN"))?;
     let is_named = |path: &PathBuf, is: &dyn Fn(&str) -> bool| {
         path.file_name().and_then(|it| it.to_str()).is_some_and(is)
     };
@@ -126,10 +123,10 @@ impl Initiator {
             let said = String::from_utf8_lossy(&output.stderr);
             let why = said.lines().find(|line| line.contains("error")).or_else(|| said.lines().next());
             self.refusal = why.filter(|_| !output.status.success()).map(str::to_owned);
-        } else if self.login.is_none() && session(target).is_none() {
+        } else if self.login.is_none() && session(&target).is_none() {
             let node = |more: &[&str]| {
                 let mut command = Command::new("iscsiadm");
-                command.args(["--mode", "node", "--targetname", target, "--portal", portal]).args(more);
+                command.args(["--mode", "node", "--targetname", &target, "--portal", &portal]).args(more);
                 command
             };
             run(&mut node(&["--op", "new"]))?;
@@ -155,7 +152,7 @@ mod tests {
     fn an_address_cannot_become_an_option() {
         assert_eq!(
             parts("iscsi://[fd00::1]:3260/iqn.2026-01.x:a-1/1").unwrap(),
-            ("[fd00::1]:3260", "iqn.2026-01.x:a-1", 1)
+            ("[fd00::1]:3260".to_owned(), "iqn.2026-01.x:a-1".to_owned(), 1)
         );
         for bad in ["", "iscsi://10.0.0.1:3260/--op/1", "iscsi://-h/iqn.x/1", "iscsi://10.0.0.1:1/iqn.x/../1"]
         {

@@ -85,8 +85,8 @@ fn write_record(remote: &Remote, chap: Option<&Chap>) -> Result<(), String> {
     if record != Record::Discovered {
         node(remote, &["--op", "new"])?.success()?;
     }
-    // The holder tries again itself; iscsid would go on for two minutes after we have given up.
-    settings.push(("node.session.initial_login_retry_max", "1"));
+    // The holder tries again itself. iscsid would repeat a login for two minutes, also to a target that LIO does not have.
+    settings.push(("node.session.initial_login_retry_max", "0"));
     if let Some(Chap { user, secret }) = chap {
         if !is_word(user) || !is_word(secret) {
             return Err("the CHAP name or secret has spaces or control characters; change it".to_owned());

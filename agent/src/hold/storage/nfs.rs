@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const PORT: u16 = 2049;
@@ -27,24 +28,19 @@ pub(super) fn connect(portal: Portal, path: &str) -> Result<Source, String> {
 pub(super) fn expect_unused(portal: Portal, path: &str) -> Result<(), String> {
     let export = format!("{}:{path}", portal.bracketed());
     retry(LINGER_MAX, || {
-        let devices = devices(portal)?;
-        let mounts = if devices.is_empty() { Vec::new() } else { mounts() };
-        for device in devices {
-            let mut its = mounts.iter().filter(|it| it.device == device).peekable();
-            // The kernel does not tell which export such a file system is, so it may be ours.
-            if its.peek().is_none() {
-                return Err(format!(
-                    "an export of {} is unmounted but still in use; stop the processes that have its files open",
-                    portal.host
-                ));
-            }
-            if let Some(NfsMount { pid, .. }) =
-                its.find(|it| std::path::Path::new(&it.path).starts_with(path))
-            {
-                return Err(format!(
-                    "{export} is still mounted for process {pid}; see `findmnt --task {pid}`"
-                ));
-            }
+        let (devices, mounts) = (devices(portal)?, mounts());
+        // By name too: it may resolve to another address than it did for the mount.
+        let from_server = |it: &&NfsMount| it.host == portal.bracketed() || devices.contains(&it.device);
+        let mut ours = mounts.iter().filter(from_server).filter(|it| it.path.starts_with(path));
+        if let Some(NfsMount { pid, .. }) = ours.next() {
+            return Err(format!("{export} is still mounted for process {pid}; see `findmnt --task {pid}`"));
+        }
+        // The kernel does not tell which export a file system without a mount is, so it may be ours.
+        if devices.iter().any(|device| mounts.iter().all(|it| it.device != *device)) {
+            return Err(format!(
+                "an export of {} is unmounted but still in use; stop the processes that have its files open",
+                portal.host
+            ));
         }
         Ok(())
     })
@@ -72,8 +68,9 @@ fn devices(portal: Portal) -> Result<Vec<String>, String> {
 struct NfsMount {
     pid: u32,
     device: String,
+    host: String,
     /// On the server.
-    path: String,
+    path: PathBuf,
 }
 
 /// The NFS mounts of every mount namespace that has a process.
@@ -97,9 +94,14 @@ fn mounts() -> Vec<NfsMount> {
 fn parse_mount(pid: u32, line: &str) -> Option<NfsMount> {
     let (mount, file_system) = line.split_once(" - ")?;
     let (kind, rest) = file_system.split_once(' ')?;
-    let path = rest.split(' ').next()?.split_once(":/")?.1;
+    let (host, path) = rest.split(' ').next()?.split_once(":/")?;
     let device = mount.split(' ').nth(2)?.to_owned();
-    ["nfs", "nfs4"].contains(&kind).then(|| NfsMount { pid, device, path: format!("/{path}") })
+    ["nfs", "nfs4"].contains(&kind).then(|| NfsMount {
+        pid,
+        device,
+        host: host.to_owned(),
+        path: Path::new("/").join(path),
+    })
 }
 
 pub(super) fn lacks() -> Vec<String> {

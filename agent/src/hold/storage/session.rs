@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use vocabulary::Chap;
 
-/// For a login or logout. open-iscsi gives up on either after 15 s, and its reason is better than ours.
-pub(super) const LOGIN_MAX: Duration = Duration::from_secs(30);
+/// For a login or logout. open-iscsi gives up on either after 15 or 30 s, and its reason is better than ours.
+pub(super) const LOGIN_MAX: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Copy)]
 pub(super) enum Transport {
