@@ -100,6 +100,11 @@ test-openstack: ## OpenStack's real services (root, Debian 12): every call, whol
 test-lvm: ## Which Cinder call cuts a writer off, with real LVM, tgt and LIO in QEMU (root, Debian 12; not in CI)
 	@ONLY=lvm chaos-tests/openstack/test
 
+.PHONY: test-volumes
+test-volumes: ## The holder against iSCSI, NVMe/TCP, NFS, multipath and VLANs in one QEMU machine (root, Debian; TESTS=WORD: only those)
+	@chaos-tests/volumes/test "$$($(CARGO) test --locked --package ha-agent --test all --no-run --message-format json-render-diagnostics | \
+		sed -n 's|.*"executable":"\([^"]*/deps/all-[^"]*\)".*|\1|p')" $(TESTS)
+
 test-released: programs ## Data, flags, routes and metrics of earlier releases still work (root; RELEASED_PROGRAMS="COMMIT=FILE ...": rolling upgrades too)
 	@chaos-tests/released/check target/debug
 

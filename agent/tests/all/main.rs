@@ -9,6 +9,9 @@
 
 mod real {
     mod hold;
+    mod isolation;
     mod manual;
+    mod network;
     mod process;
+    mod storage;
 }

@@ -1,0 +1,203 @@
+//! The holder's volumes against the real kernel, on loop devices. Two of them on one image stand for two nodes.
+
+mod live;
+
+use super::isolation::{assert_fails, assert_one, isolated, sh};
+use ha_agent::hold::storage::{Source, Target, check, connect, disconnect, lacks};
+use std::fs::{self, File};
+use std::io::Read;
+use std::process::{Child, Command, Stdio};
+use vocabulary::Mount;
+
+const WWID: &str = "6001405aabbccddeeff0011223344556";
+
+fn target(volume: &str) -> Target {
+    Target { volume: toml::from_str(volume).unwrap(), chap: None, partition: None }
+}
+
+fn mount(more: &str) -> Mount {
+    toml::from_str(&format!("volume = 'data'\npath = '/srv/data'\n{more}")).unwrap()
+}
+
+struct Loop(String);
+
+impl Loop {
+    fn attach() -> Loop {
+        Loop(sh("losetup --find --show image"))
+    }
+
+    /// As udev would for a disk with [`WWID`].
+    fn publish(&self) -> (Target, Source) {
+        sh(&format!("ln -sf {} /dev/disk/by-id/wwn-0x{WWID}", self.0));
+        let target = target(&format!("wwid = 'naa.{WWID}'"));
+        let source = connect(&target).unwrap();
+        assert_eq!((&source.what, source.is_block), (&self.0, true));
+        (target, source)
+    }
+}
+
+impl Drop for Loop {
+    fn drop(&mut self) {
+        Command::new("losetup").args(["--detach", &self.0]).status().unwrap();
+    }
+}
+
+/// A process that has its own copy of this thread's mounts, as a service with `PrivateTmp=` has.
+struct OtherNamespace(Child);
+
+impl OtherNamespace {
+    fn start() -> OtherNamespace {
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "--propagation", "unchanged", "sh", "-c", "echo; exec cat"]);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        OtherNamespace(child)
+    }
+}
+
+impl Drop for OtherNamespace {
+    fn drop(&mut self) {
+        drop(self.0.stdin.take());
+        self.0.wait().unwrap();
+    }
+}
+
+/// Runs `test` in a directory with the empty file `image` and the mount point `m`.
+fn with_image(test: impl FnOnce() + Send) {
+    let directory = tempfile::tempdir().unwrap();
+    isolated(|| {
+        // A thread with its own mounts has its own working directory too.
+        std::env::set_current_dir(&directory).unwrap();
+        sh("for it in /dev/disk /dev/mapper; do mkdir -p $it; mount -t tmpfs none $it; done
+            mkdir /dev/disk/by-id m; truncate -s 16M image");
+        test();
+    });
+}
+
+/// The spare has had the device open since before the old node's last writes. Returns how many of 20 synced files it finds.
+fn files_after_crash(prepare: impl FnOnce(&Source)) -> usize {
+    sh("mkfs.ext4 -qF -b 4096 image");
+    let (old, new) = (Loop::attach(), Loop::attach());
+    let (_, source) = new.publish();
+    sh(&format!("mount {} m; touch m/first; sync m/first", old.0));
+    let mut open = File::open(&new.0).unwrap();
+    open.read_to_end(&mut Vec::new()).unwrap();
+    sh("for n in $(seq 20); do echo paid > m/order-$n; sync m/order-$n; done
+        cp image crashed; umount m; dd if=crashed of=image bs=1M conv=notrunc status=none");
+    prepare(&source);
+    sh(&format!("mount {} m; cat m/order-* 2> /dev/null || true; umount m", new.0)).matches("paid").count()
+}
+
+#[test]
+fn a_stale_page_cache_loses_no_file() {
+    with_image(|| {
+        assert!(files_after_crash(|source| drop(sh(&format!("e2fsck -p {} || true", source.what)))) < 20);
+        assert_eq!(files_after_crash(|source| drop(check(source, &mount("")).unwrap())), 20);
+    });
+}
+
+#[test]
+fn a_mount_in_another_namespace_keeps_the_volume_in_use() {
+    with_image(|| {
+        sh("mkfs.ext4 -q image");
+        let disk = Loop::attach();
+        let (target, source) = disk.publish();
+        sh(&format!("mount {} m", disk.0));
+        let other = OtherNamespace::start();
+        sh("umount m");
+        assert_fails(disconnect(&target), "is in use");
+        assert_fails(check(&source, &mount("")), "is in use");
+        drop(other);
+        assert_eq!([disconnect(&target), disconnect(&target)], [Ok(()), Ok(())]);
+        assert_eq!(check(&source, &mount("type = 'ext4'")).unwrap().warnings, [""; 0]);
+    });
+}
+
+#[test]
+fn mmp_is_warned_of() {
+    with_image(|| {
+        sh("mkfs.ext4 -q -O mmp image");
+        assert_one(&check(&Loop::attach().publish().1, &mount("")).unwrap().warnings, "tune2fs -O ^mmp");
+    });
+}
+
+#[test]
+fn a_volume_that_is_not_as_described_is_left_untouched() {
+    let table = r"printf '\0\0\0\0\203\0\0\0\0\10\0\0\0\10\0\0' | dd of=image bs=1 seek=446 conv=notrunc
+                  printf '\125\252' | dd of=image bs=1 seek=510 conv=notrunc";
+    with_image(|| {
+        for (make, described, why) in [
+            ("true", "", "has no file system"),
+            (table, "", "has a partition table"),
+            ("mkswap -f image", "", "\"swap\" is not a supported file system"),
+            ("mkfs.ext4 -qF image", "type = 'xfs'", "has ext4, not xfs"),
+            ("true", "type = 'nfs'", "is a block device, not nfs"),
+        ] {
+            let before = sh(&format!("({make}) > /dev/null; cksum image"));
+            assert_fails(check(&Loop::attach().publish().1, &mount(described)), why);
+            assert_eq!(sh("cksum image"), before);
+        }
+    });
+}
+
+#[test]
+fn real_damage_is_left_to_a_person() {
+    with_image(|| {
+        sh("mkfs.ext4 -q image; debugfs -w -R 'clri <2>' image; debugfs -w -R 'ssv state 2' image");
+        let disk = Loop::attach();
+        assert_fails(check(&disk.publish().1, &mount("")), &format!("run `e2fsck {}`", disk.0));
+    });
+}
+
+#[test]
+fn the_multipath_map_is_used_and_not_its_paths() {
+    with_image(|| {
+        sh("mkfs.ext4 -q image");
+        let disk = Loop::attach();
+        sh(&format!(
+            "ln -s {} /dev/mapper/data; mount -t tmpfs none /sys/block; cd /sys/block
+             for path in fake0 fake1; do
+                 mkdir -p $path/device $path/holders/dm-9; echo 32768 > $path/size; echo naa.{WWID} > $path/device/wwid
+             done
+             mkdir -p dm-9/dm; echo data > dm-9/dm/name; echo mpath-3{WWID} > dm-9/dm/uuid",
+            disk.0
+        ));
+        let target = target(&format!("wwid = '3{WWID}'"));
+        assert_eq!(connect(&target).unwrap().what, "/dev/mapper/data");
+        sh("mount /dev/mapper/data m");
+        assert_fails(disconnect(&target), "/dev/mapper/data is in use");
+        sh("umount m");
+        assert_eq!(disconnect(&target), Ok(()));
+        sh("umount /sys/block");
+    });
+}
+
+#[test]
+fn a_spare_names_the_disk_or_portal_that_it_cannot_reach() {
+    with_image(|| {
+        let absent = target(&format!("wwid = 'naa.{WWID}'"));
+        assert_one(&lacks(&absent, &mount(""), false), "no working disk has WWID");
+        assert_eq!(disconnect(&absent), Ok(()));
+        let disk = Loop::attach();
+        let (mut target, _) = disk.publish();
+        assert_eq!(lacks(&target, &mount("type = 'ext4'"), false), [""; 0]);
+        assert_eq!(fs::read("image").unwrap(), vec![0; 16 << 20]);
+        target.partition = 2.try_into().ok();
+        assert_one(&lacks(&target, &mount(""), false), "has no partition 2");
+
+        sh("ip link set lo up");
+        for url in ["iscsi://127.0.0.1/iqn.a/0", "nvme+tcp://127.0.0.1/nqn.a/1", "nfs://127.0.0.1/a"] {
+            let lacks = lacks(&self::target(&format!("url = '{url}'")), &mount(""), true);
+            assert!(lacks.iter().any(|it| it.contains("cannot reach 127.0.0.1:")), "{lacks:?}");
+        }
+    });
+}
+
+#[test]
+fn a_saved_target_has_no_secret() {
+    let chap = Some(vocabulary::Chap { user: "node".to_owned(), secret: "s3cret".to_owned() });
+    let plain = target("url = 'iscsi://nas/iqn.a/0'");
+    let saved = serde_json::to_string(&Target { chap, ..plain.clone() }).unwrap();
+    assert_eq!(serde_json::from_str::<Target>(&saved).unwrap(), plain);
+    assert!(!saved.contains("s3cret"));
+}

@@ -1,0 +1,248 @@
+//! Each transport against Linux's own servers, which `chaos-tests/volumes/storage` sets up. One test runs at a time.
+
+use super::super::isolation::{assert_fails, assert_one, sh, wait_until};
+use super::{OtherNamespace, mount, target};
+use ha_agent::hold::storage::{Source, Target, check, connect, disconnect, lacks};
+use std::fs::{self, File};
+use vocabulary::Chap;
+
+const NONE: [&str; 0] = [];
+
+/// These tests change the whole system, so they refuse to run anywhere else.
+fn begin() {
+    assert!(fs::exists("/early/order").unwrap(), "run `make test-volumes`");
+    sh("mkdir -p /a /b; umount /a /b || true; iscsiadm -m node -u || true; rm -rf /etc/iscsi/nodes/*");
+}
+
+fn iscsi(host: &str, name: &str, lun: u32) -> Target {
+    target(&format!("url = 'iscsi://{host}/iqn.2026-01.example:{name}/{lun}'"))
+}
+
+fn nvme(name: &str, namespace: u32) -> Target {
+    target(&format!("url = 'nvme+tcp://nas/nqn.2026-01.example:{name}/{namespace}'"))
+}
+
+/// Of a LUN, where the targets count from 1.
+fn wwid(target: u8, lun: u8) -> String {
+    format!("naa.60014051{target}{lun}{:022}", 0)
+}
+
+fn with_wwid(mut target: Target, wwid: &str) -> Target {
+    target.volume.wwid = Some(wwid.parse().unwrap());
+    target
+}
+
+fn partition(target: Target, number: u8) -> Target {
+    Target { partition: number.try_into().ok(), ..target }
+}
+
+fn sessions() -> usize {
+    let count = |class| fs::read_dir(format!("/sys/class/{class}")).map_or(0, Iterator::count);
+    count("iscsi_session") + count("nvme")
+}
+
+/// Connects, checks, mounts at `path` and writes.
+fn take(target: &Target, path: &str) -> Source {
+    let source = connect(target).unwrap();
+    let kind = check(&source, &mount("")).unwrap().file_system;
+    let options = source.options.as_deref().unwrap_or("rw");
+    sh(&format!(
+        "mount -t {kind} -o {options} {} {path}; echo written > {path}/file; sync {path}/file",
+        source.what
+    ));
+    assert_eq!(connect(target).as_ref(), Ok(&source));
+    source
+}
+
+fn release(target: &Target, path: &str) {
+    assert!(disconnect(target).is_err());
+    assert_eq!(sh(&format!("dd if={path}/file iflag=direct; umount {path}")), "written");
+    assert_eq!([disconnect(target), disconnect(target)], [Ok(()), Ok(())]);
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn iscsi_logs_in_and_out_and_never_at_boot() {
+    begin();
+    for host in ["127.0.0.1", "[::1]", "nas"] {
+        let target = with_wwid(iscsi(host, "plain", 0), &wwid(1, 0));
+        take(&target, "/a");
+        assert_eq!(sh("grep -rh 'startup' /etc/iscsi/nodes | cut -d= -f2 | sort -u"), "manual");
+        release(&target, "/a");
+        assert_eq!((sessions(), sh("find /etc/iscsi/nodes -type f")), (0, String::new()));
+    }
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn volumes_and_partitions_share_a_session_until_the_last_goes() {
+    begin();
+    let portal = "127.0.0.1";
+    for (whole, divided) in
+        [(iscsi(portal, "two", 0), iscsi(portal, "two", 1)), (nvme("two", 1), nvme("two", 2))]
+    {
+        assert_eq!((lacks(&whole, &mount(""), false), sessions()), (Vec::new(), 0));
+        let [first, second] = [1, 2].map(|number| partition(divided.clone(), number));
+        take(&whole, "/a");
+        take(&first, "/b");
+        assert_eq!(sessions(), 1);
+        release(&whole, "/a");
+        take(&second, "/a");
+        release(&first, "/b");
+        assert_eq!(sessions(), 1);
+        release(&second, "/a");
+        assert_eq!(sessions(), 0);
+    }
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn chap_comes_from_the_provider_the_node_or_a_discovered_record() {
+    begin();
+    let plain = iscsi("127.0.0.1", "chap", 0);
+    let with = |secret: &str| Target {
+        chap: Some(Chap { user: "node".to_owned(), secret: secret.to_owned() }),
+        ..plain.clone()
+    };
+    assert_fails(connect(&plain), "check CHAP");
+    let why = connect(&with("wrong-horse")).unwrap_err();
+    assert!(why.contains("check CHAP") && !why.contains("horse"), "{why}");
+    assert_fails(connect(&with("a\nnode.startup = automatic")), "control characters");
+    take(&with("correct-horse"), "/a");
+    release(&plain, "/a");
+    assert_eq!(sh("grep -rl horse /etc/iscsi || true"), "");
+
+    sh("cd /etc/iscsi; cp iscsid.conf saved
+        printf 'node.session.auth.%s = %s\n' authmethod CHAP username node password correct-horse >> iscsid.conf");
+    take(&plain, "/a");
+    release(&plain, "/a");
+
+    sh("iscsiadm -m discovery -t sendtargets -p 127.0.0.1; mv /etc/iscsi/saved /etc/iscsi/iscsid.conf");
+    take(&plain, "/a");
+    release(&plain, "/a");
+    let record = sh("iscsiadm -m node -T iqn.2026-01.example:chap -p 127.0.0.1");
+    assert!(record.contains("node.startup = manual") && record.contains("username = node"), "{record}");
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn a_volume_that_is_not_offered_is_named_before_it_is_needed() {
+    begin();
+    let portal = "127.0.0.1";
+    for (target, why) in [
+        (iscsi(portal, "foreign", 0), "allow iqn.2026-01.example:node on the storage"),
+        (iscsi(portal, "unknown", 0), "cannot log in to iqn.2026-01.example:unknown"),
+        (iscsi(portal, "plain", 7), "no LUN 7"),
+        (with_wwid(iscsi(portal, "two", 0), &wwid(2, 1)), &*format!("has WWID {}", wwid(2, 0))),
+        (nvme("foreign", 1), "allow /etc/nvme/hostnqn"),
+        (nvme("two", 7), "no namespace 7"),
+        (with_wwid(nvme("two", 1), &wwid(1, 0)), "has WWID uuid."),
+    ] {
+        assert_eq!(lacks(&target, &mount(""), true), NONE);
+        assert_one(&lacks(&target, &mount(""), false), why);
+        assert_eq!(sessions(), 0);
+        let refusal = connect(&target).unwrap_err();
+        println!("{refusal}");
+        assert!(refusal.contains(why));
+        assert_eq!((disconnect(&target), sessions()), (Ok(()), 0));
+    }
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn a_spare_logs_in_rarely_and_never_ends_the_session_of_a_take_over() {
+    begin();
+    let session_id = |target: &Target| {
+        connect(target).unwrap();
+        let id = sh("ls /sys/class/iscsi_session").trim_start_matches("session").parse::<u32>().unwrap();
+        disconnect(target).unwrap();
+        id
+    };
+    let target = iscsi("127.0.0.2", "plain", 0);
+    let before = session_id(&target);
+    (0..5).for_each(|_| assert_eq!(lacks(&target, &mount(""), false), NONE));
+    assert_eq!(session_id(&target), before + 2);
+
+    // Each spelling is a target that has had no trial yet.
+    let [during, after] = ["naa.", "0x"].map(|it| with_wwid(target.clone(), &wwid(1, 0).replace("naa.", it)));
+    std::thread::scope(|scope| {
+        let trial = scope.spawn(|| lacks(&during, &mount(""), false));
+        wait_until("the trial has logged in", || sessions() == 1 || trial.is_finished());
+        connect(&target).unwrap();
+        assert_eq!(trial.join().unwrap(), NONE);
+    });
+    assert_eq!((lacks(&after, &mount(""), false), sessions()), (Vec::new(), 1));
+    disconnect(&target).unwrap();
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn a_wwid_alone_finds_a_disk_that_has_grown_and_leaves_it_connected() {
+    begin();
+    let target = target(&format!("wwid = '{}'", wwid(1, 0)));
+    assert_one(&lacks(&target, &mount(""), false), "no working disk");
+    sh("node='iscsiadm -m node -T iqn.2026-01.example:plain -p 127.0.0.1'; $node -o new; $node -l");
+    wait_until("the disk is there", || lacks(&target, &mount(""), false).is_empty());
+    sh("truncate -s 32M /images/plain; losetup -c $(losetup -nO NAME -j /images/plain)");
+    let source = take(&target, "/a");
+    assert_eq!(sh(&format!("blockdev --getsize64 {}", source.what)), (32 << 20).to_string());
+    release(&target, "/a");
+    assert_eq!(sessions(), 1);
+}
+
+/// Last by name: udev and multipathd stay, and slow the machine down.
+#[test]
+#[ignore = "make test-volumes"]
+fn with_multipathd_the_map_is_mounted() {
+    begin();
+    sh("/lib/systemd/systemd-udevd --daemon > /dev/null 2>&1; multipathd > /dev/null 2>&1");
+    wait_until("multipathd answers", || sh("multipathd show daemon || true").contains("idle"));
+    let by_url = [iscsi("127.0.0.1", "multipath", 0), partition(iscsi("127.0.0.1", "multipath", 1), 2)];
+    // As the holder does, after a device has taken too long.
+    wait_until("the maps are there", || {
+        by_url.iter().all(|it| connect(it).inspect_err(|why| println!("{why}")).is_ok())
+    });
+    for (target, path) in by_url.iter().zip(["/a", "/b"]) {
+        assert!(take(target, path).what.starts_with("/dev/mapper/"));
+    }
+    release(&by_url[0], "/a");
+    release(&by_url[1], "/b");
+    assert_eq!((sessions(), sh("multipath -l")), (0, String::new()));
+
+    let node = "iscsiadm -m node -T iqn.2026-01.example:multipath -p";
+    sh(&format!("for portal in 127.0.0.1 127.0.0.2; do {node} $portal -o new; {node} $portal -l; done"));
+    wait_until("both maps have both paths", || sh("multipath -l").matches(" running").count() == 4);
+    let target = target(&format!("wwid = '{}'", wwid(5, 0)));
+    assert_eq!(take(&target, "/a").what, format!("/dev/mapper/{}", wwid(5, 0).replace("naa.", "3")));
+    sh(&format!("{node} 127.0.0.1 -u"));
+    release(&target, "/a");
+    assert_eq!(sessions(), 1);
+}
+
+#[test]
+#[ignore = "make test-volumes"]
+fn nfs_is_in_use_while_any_namespace_or_open_file_has_it() {
+    begin();
+    let [ours, other] = ["nas/a", "127.0.0.1:2050/b"].map(|it| target(&format!("url = 'nfs://{it}'")));
+    assert_eq!(lacks(&ours, &mount(""), false), NONE);
+    take(&other, "/b");
+    assert!(sh("grep ' /b ' /proc/mounts").contains("port=2050"));
+    let source = take(&ours, "/a");
+    assert_one(&check(&source, &mount("")).unwrap().warnings, "file locks");
+    assert_eq!(check(&source, &mount("options = 'local_lock=all'")).unwrap().warnings, NONE);
+    assert_fails(check(&source, &mount("type = 'ext4'")), "is an NFS export");
+
+    let namespace = OtherNamespace::start();
+    sh("umount /a");
+    assert_fails(disconnect(&ours), &format!("still mounted for process {}", namespace.0.id()));
+    drop(namespace);
+    assert_eq!(disconnect(&ours), Ok(()));
+
+    take(&ours, "/a");
+    let file = File::open("/a/file").unwrap();
+    sh("umount --lazy /a");
+    assert_fails(disconnect(&ours), "unmounted but still in use");
+    drop(file);
+    assert_eq!(disconnect(&ours), Ok(()));
+    release(&other, "/b");
+}
