@@ -42,9 +42,6 @@ pub struct Source {
     /// A device, or `HOST:/PATH`.
     pub what: String,
     pub is_block: bool,
-    /// Mount options that the source needs, beside those of the instance: an NFS server's port.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub options: Option<String>,
 }
 
 /// How the node reaches a volume.
@@ -94,7 +91,7 @@ pub fn connect(target: &Target) -> Result<Source, String> {
             wait_for(|| path.usable(target.partition))?
         }
     };
-    Ok(Source { what: device.node.to_string_lossy().into_owned(), is_block: true, options: None })
+    Ok(Source { what: device.node.to_string_lossy().into_owned(), is_block: true })
 }
 
 /// Undoes [`connect`]. `Ok` means that no file system of this node can write to the target any more.

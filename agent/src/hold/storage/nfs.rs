@@ -11,7 +11,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const PORT: u16 = 2049;
 /// The kernel's NFS file systems, mounted or not: `NV SERVER PORT DEV FSID FSC`.
 const VOLUMES: &str = "/proc/fs/nfsfs/volumes";
 /// The kernel may drop a file system a moment after its last mount.
@@ -20,8 +19,7 @@ const LINGER_MAX: Duration = Duration::from_millis(200);
 pub(super) fn connect(portal: Portal, path: &str) -> Result<Source, String> {
     // mount.nfs would try for two minutes.
     portal.reach()?;
-    let options = (portal.port != PORT).then(|| format!("port={}", portal.port));
-    Ok(Source { what: format!("{}:{path}", portal.bracketed()), is_block: false, options })
+    Ok(Source { what: format!("{}:{path}", portal.bracketed()), is_block: false })
 }
 
 /// `Err` while the export is mounted in any mount namespace, or may have open files after a lazy unmount.

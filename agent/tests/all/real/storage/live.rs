@@ -4,7 +4,7 @@ use super::super::isolation::{assert_fails, assert_one, sh, wait_until};
 use super::{OtherNamespace, mount, target};
 use ha_agent::hold::storage::{Source, Target, check, connect, disconnect, lacks};
 use std::fs::{self, File};
-use vocabulary::Chap;
+use vocabulary::{Chap, VolumeUrl};
 
 const NONE: [&str; 0] = [];
 
@@ -45,7 +45,10 @@ fn sessions() -> usize {
 fn take(target: &Target, path: &str) -> Source {
     let source = connect(target).unwrap();
     let kind = check(&source, &mount("")).unwrap().file_system;
-    let options = source.options.as_deref().unwrap_or("rw");
+    let options = match target.volume.url {
+        Some(VolumeUrl::Nfs { port, .. }) => format!("port={port}"),
+        _ => "rw".to_owned(),
+    };
     sh(&format!(
         "mount -t {kind} -o {options} {} {path}; echo written > {path}/file; sync {path}/file",
         source.what
@@ -226,7 +229,6 @@ fn nfs_is_in_use_while_any_namespace_or_open_file_has_it() {
     let [ours, other] = ["nas/a", "127.0.0.1:2050/b"].map(|it| target(&format!("url = 'nfs://{it}'")));
     assert_eq!(lacks(&ours, &mount(""), false), NONE);
     take(&other, "/b");
-    assert!(sh("grep ' /b ' /proc/mounts").contains("port=2050"));
     let source = take(&ours, "/a");
     assert_one(&check(&source, &mount("")).unwrap().warnings, "file locks");
     assert_eq!(check(&source, &mount("options = 'local_lock=all'")).unwrap().warnings, NONE);
