@@ -25,6 +25,21 @@ groups:
         annotations:
           summary: "{{ $labels.node }} has failed, but its failover is blocked: {{ $labels.reason }}."
           action: "`hactl explain {{ $labels.node }}` shows what it is waiting for."
+      - alert: HaServiceFailed
+        expr: max by (name, node) (ha_service_condition{condition="failed"}) unless on (node) ha_node_maintenance
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The service of {{ $labels.name }} has failed on {{ $labels.node }}."
+          action: "`hactl explain instance/{{ $labels.name }}` says why."
+      # The service of a failed node is unknown too, but has the alerts above.
+      - alert: HaServiceUnknown
+        expr: max by (name, node) (ha_service_condition{condition="unknown"}) unless on (node) (ha_node_maintenance or ha_node_verdict{verdict="failed"})
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} does not report on the service of {{ $labels.name }}."
+          action: "Run `systemctl status ha-agent-hold` on {{ $labels.node }}."
       - alert: HaDisarmed
         expr: max(ha_armed) == 0
         for: 1h

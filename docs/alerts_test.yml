@@ -316,3 +316,32 @@ tests:
             exp_annotations:
               summary: "n1 cannot be fenced: unreachable."
               action: "`hactl node check n1` says how to fix it."
+  # Services fail or are not reported. n3 and n4 are in maintenance, n5 has failed, and n6 replays a log.
+  - interval: 15s
+    input_series:
+      - {series: 'ha_service_condition{name="a",node="n1",condition="failed"}', values: '1+0x20'}
+      - {series: 'ha_service_condition{name="b",node="n2",condition="unknown"}', values: '1+0x20'}
+      - {series: 'ha_service_condition{name="c",node="n3",condition="failed"}', values: '1+0x20'}
+      - {series: 'ha_service_condition{name="d",node="n4",condition="unknown"}', values: '1+0x20'}
+      - {series: 'ha_service_condition{name="e",node="n5",condition="unknown"}', values: '1+0x20'}
+      - {series: 'ha_service_condition{name="f",node="n6",condition="starting"}', values: '1+0x20'}
+      - {series: 'ha_node_maintenance{node="n3"}', values: '1+0x20'}
+      - {series: 'ha_node_maintenance{node="n4"}', values: '1+0x20'}
+      - {series: 'ha_node_verdict{node="n5",verdict="failed"}', values: '1+0x20'}
+    alert_rule_test:
+      - {eval_time: 15s, alertname: HaServiceFailed, exp_alerts: []}
+      - {eval_time: 1m, alertname: HaServiceUnknown, exp_alerts: []}
+      - eval_time: 1m
+        alertname: HaServiceFailed
+        exp_alerts:
+          - exp_labels: {severity: critical, name: "a", node: "n1"}
+            exp_annotations:
+              summary: "The service of a has failed on n1."
+              action: "`hactl explain instance/a` says why."
+      - eval_time: 3m
+        alertname: HaServiceUnknown
+        exp_alerts:
+          - exp_labels: {severity: warning, name: "b", node: "n2"}
+            exp_annotations:
+              summary: "n2 does not report on the service of b."
+              action: "Run `systemctl status ha-agent-hold` on n2."

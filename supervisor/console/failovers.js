@@ -6,7 +6,7 @@ import { orderButton } from './orders.js';
 import { NEXT_STEPS, commonCause } from './overview.js';
 import { button, check, checks, crumb, evidence, failoverTable, head, link, pager, panel, refusalTable, stack, table, told } from './parts.js';
 import { split, waterfall } from './waterfall.js';
-import { CAUSES, because, cap, clock, day, downtime, many, moment, outcome, sentence, silence, took, variant, why } from './words.js';
+import { CAUSES, awaitsCheck, because, cap, clock, day, downtime, isOver, many, moment, outcome, sentence, silence, took, variant, why } from './words.js';
 
 /** A failover that is stuck tries again for ever. */
 const TRIES_SHOWN_MAX = 3;
@@ -34,6 +34,8 @@ export async function failoversPage(_, view) {
 
 const STEPS = {
   shut_down: ({ node }) => `Ask ${node} to shut down`,
+  stop_service: ({ node, instance }) => `Stop ${instance} on ${node}`,
+  start_service: ({ node, instance }) => `Start ${instance} on ${node}`,
   diagnose: ({ node }) => `Ask the BMC why ${node} died`,
   interrupt: () => 'Ask for a crash dump',
   power_off: ({ node }) => `Switch off ${node}`,
@@ -49,8 +51,8 @@ const STEPS = {
 const stepName = (action) => STEPS[action.do]?.(action) ?? cap(action.do.replaceAll('_', ' '));
 
 function phaseOf(action, from) {
-  if (action.node === from) return action.do === 'shut_down' ? 'planned' : 'fenced';
-  return action.do.startsWith('power_') ? 'started' : 'moved';
+  if (action.node === from) return ['shut_down', 'stop_service'].includes(action.do) ? 'planned' : 'fenced';
+  return action.do.startsWith('power_') || action.do === 'start_service' ? 'started' : 'moved';
 }
 
 function steps({ intents, decision }) {
@@ -61,22 +63,40 @@ function steps({ intents, decision }) {
   })).slice(-TRIES_SHOWN_MAX));
 }
 
+const MILESTONES = { mounted: 'Volumes mounted', addresses_added: 'Addresses added', units_started: 'Units started', check_passed: 'Check passed' };
+
+/** Each from the one before it. */
+export function milestoneRows({ intents, milestones = [] }) {
+  const start = intents.find(({ action }) => action.do === 'start_service');
+  return Object.entries(start ? MILESTONES : {}).map(([key, name]) => {
+    const at = milestones.findIndex(([reached]) => reached === key), step = { isStep: true, phase: 'started', name };
+    if (at < 0) return { ...step, result: [null, null, 'not reached'] };
+    return { ...step, from: milestones[at - 1]?.[1] ?? start.at, to: milestones[at][1], result: ['ok', 'yes', `at ${clock(milestones[at][1])}`] };
+  });
+}
+
 const judged = ({ dead, needed }) => [null, null, `reported down by ${dead}; ${needed} required`];
 
-function phases({ at, decision, entered, proof }, downSince) {
-  const times = Object.fromEntries(entered), over = times.done ?? times.cancelled ?? times.replaced;
+function started(times, line) {
+  if (times.failed) return ['bad', 'no', 'the service did not start'];
+  return times.done && (awaitsCheck(line) ? ['warn', 'warn', 'the check has not passed'] : ['ok', 'yes', `${line.spare} answers`]);
+}
+
+function phases({ at, decision, entered, proof }, line) {
+  const { down_since: downSince, clean, check_passed_at } = line;
+  const times = Object.fromEntries(entered), over = times.done ?? times.cancelled ?? times.replaced ?? times.failed;
   const judgedAt = Math.min(at, downSince + silence(decision.evidence));
   return [
     downSince < at && { phase: 'seen', name: 'No heartbeat', from: downSince, to: judgedAt, result: judged(decision.evidence) },
-    { phase: 'planned', name: 'Plan', from: judgedAt, to: times.fencing ?? over, result: [null, null, decision.spare && `${decision.spare} reserved`] },
-    { phase: 'fenced', name: 'Fence', from: times.fencing, to: times.moving ?? over, result: proof ? ['ok', 'yes', 'proven to be cut off'] : times.fencing && ['bad', 'no', 'not proven yet'] },
+    { phase: 'planned', name: clean ? 'Stop' : 'Plan', from: judgedAt, to: times.fencing ?? times.moving ?? over, result: [null, null, decision.spare && `${decision.spare} reserved`] },
+    (!clean || times.fencing) && { phase: 'fenced', name: clean ? 'Isolate' : 'Fence', from: times.fencing, to: times.moving ?? over, result: proof ? ['ok', 'yes', 'proven to be cut off'] : times.fencing && ['bad', 'no', 'not proven yet'] },
     decision.spare && { phase: 'moved', name: 'Move', from: times.moving, to: times.starting ?? over, result: times.starting && ['ok', 'yes', `volumes and ports are on ${decision.spare}`] },
-    decision.spare && { phase: 'started', name: 'Start', from: times.starting, to: over, result: times.done && ['ok', 'yes', `${decision.spare} answers`] },
+    decision.spare && { phase: 'started', name: 'Start', from: times.starting, to: over && Math.max(over, check_passed_at ?? 0), result: started(times, line) },
   ].filter(Boolean);
 }
 
 function proofs({ intents, proof, decision }) {
-  const cuts = intents.filter(({ action }) => action.node === decision.from && ['power_off', 'revoke', 'close_port'].includes(action.do));
+  const cuts = intents.filter(({ action }) => action.node === decision.from && ['stop_service', 'power_off', 'revoke', 'close_port'].includes(action.do));
   const newest = new Map(cuts.map((intent) => [stepName(intent.action), intent]));
   const [accepted, values] = proof ? variant(proof.accepted) : [];
   return checks(
@@ -91,7 +111,9 @@ function proofs({ intents, proof, decision }) {
 
 function story(line, plan, needsWord) {
   const { instance, from, spare, cause, phase, stuck, down_since, reasons } = line;
-  const what = `${from} ${CAUSES[cause]}.`, since = `${day(down_since)}, ${clock(down_since)} UTC`;
+  const what = line.clean && cause === 'ordered' ? 'It is a planned move.' : `${from} ${CAUSES[cause]}.`, since = `${day(down_since)}, ${clock(down_since)} UTC`;
+  if (phase === 'failed') return [`${instance} did not start on ${spare}`, `${since}. ${what} ${spare} has the volumes and addresses; the instance’s page says how the service is now.`];
+  if (phase === 'done' && awaitsCheck(line)) return [`${instance} was started on ${spare}, but its check has not passed`, `${since}. ${what}`];
   if (phase === 'done') return instance ? [`${instance} moved from ${from} to ${spare}`, `${since}. Down for ${downtime(line)}. ${what}`] : [`${from} was fenced`, `${since}. ${what}`];
   if (phase === 'cancelled') return [`The failover of ${instance ?? from} was called off`, `${since}. Nothing was done.`];
   if (phase === 'replaced') return [`${spare} did not take over ${instance}`, `${since}. A later failover went on with another spare.`];
@@ -106,9 +128,9 @@ function story(line, plan, needsWord) {
 export async function failoverPage(id) {
   const [{ plan, now }, line] = await Promise.all([get(`/v1/failovers/${id}`), row('failovers', id)]);
   const { instance, from, spare, gates, runners_up, policy } = plan.decision;
-  const isOver = ['done', 'cancelled', 'replaced'].includes(plan.phase), begin = line.down_since, end = isOver ? plan.entered.at(-1)[1] : now;
-  const parts = phases(plan, begin), all = steps(plan);
-  const needsWord = !isOver && line.reasons.find(({ code }) => code === 'power_proof_missing');
+  const begin = line.down_since, end = isOver(plan.phase) ? Math.max(plan.entered.at(-1)[1], line.check_passed_at ?? 0) : now;
+  const parts = phases(plan, line), all = [...steps(plan), ...milestoneRows(plan)];
+  const needsWord = !isOver(plan.phase) && line.reasons.find(({ code }) => code === 'power_proof_missing');
   const diagnosis = plan.intents.flatMap((intent) => intent.end?.[0].done?.diagnosed ?? []);
   return [
     crumb('failovers', 'Failovers'),
@@ -119,10 +141,10 @@ export async function failoverPage(id) {
     panel('Step by step', null, waterfall(parts.flatMap((part) => [part, ...all.filter((step) => step.phase === part.phase)]), begin, end)),
     h('div', { class: 'cols' },
       stack(
-        plan.decision.cause !== 'ordered' && panel(`Why ${from} counted as down`, null, evidence(plan.decision.evidence)),
+        !['ordered', 'service_failed'].includes(plan.decision.cause) && panel(`Why ${from} counted as down`, null, evidence(plan.decision.evidence)),
         !isOwner() && panel('What was checked before acting', `policy ${policy[0]}`, checks(gates.map(({ name, found }) => check('yes', 'ok', h('b', {}, `${cap(name)}: `), found))))),
       stack(
-        panel(`Proof that ${from} can do no harm`, null, proofs(plan)),
+        panel(`Proof that ${from} ${line.clean ? 'has released it' : 'can do no harm'}`, null, proofs(plan)),
         runners_up.length > 0 && panel('Other spares', `${spare} was chosen`, checks(runners_up.map(([name, text]) => check('spare', 'rest', h('b', {}, `${name}: `), text)))),
         diagnosis.length > 0 && panel(`What the BMC of ${from} told`, null, h('ul', { class: 'pad small' }, diagnosis.map((text) => h('li', {}, text)))))),
   ];

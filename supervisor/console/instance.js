@@ -4,7 +4,7 @@ import { get, isOwner, mayOrder, row } from './api.js';
 import { h } from './dom.js';
 import { orderButton, problemText } from './orders.js';
 import { answer, crumb, empty, head, history, link, nodeLink, pairs, panel, search, stack, state, table } from './parts.js';
-import { CAUSES, CONDITIONS, because, downtime, moment, outcome } from './words.js';
+import { CONDITIONS, awaitsCheck, because, downtime, isOver, moment, outcome, sentence, whyMoved } from './words.js';
 
 const EVENTS_READ_MAX = 100;
 const EVENTS_SHOWN_MAX = 12;
@@ -18,32 +18,38 @@ function protection({ protected: isProtected, node, spare, reasons }, { paused }
 }
 
 function status(line, power) {
-  const { condition, node, since, failover, reasons } = line;
+  const { condition, node, since, failover, reasons, service } = line;
   const [shape, tone, word] = CONDITIONS[condition];
-  const isMoving = failover && !['done', 'cancelled', 'replaced'].includes(failover.phase);
+  const isMoving = failover && !isOver(failover.phase);
   const details = failover && [' ', link(`failovers/f${failover.id}`, 'What happened')];
   const title = (text) => h('h2', {}, text);
   if (isMoving) {
     return answer(shape, failover.stuck ? 'bad' : 'warn', title(failover.stuck ? 'Down: its move is stuck' : `Moving to ${failover.spare}`),
-      `${failover.from} ${CAUSES[failover.cause]}. `, failover.stuck && because(failover.reasons.find(({ code }) => code === 'power_proof_missing') ?? failover.reasons[0]), details);
+      `Reason: ${whyMoved(failover)}. `, failover.stuck && because(failover.reasons.find(({ code }) => code === 'power_proof_missing') ?? failover.reasons[0]), details);
   }
   if (condition === 'down') {
     return answer(shape, tone, title('Down'), `${node} failed at ${moment(since)} UTC, and it was not moved. `, because(reasons[0]), ' ',
       !isOwner() ? link(`held/${node}`, 'What to do') : reasons[0]?.code !== 'approval' && 'Ask the operators.');
   }
-  const moved = failover?.phase === 'done'
-    && [` It moved here at ${moment(failover.back_at)} UTC after ${downtime(failover)} of downtime, because ${failover.from} ${CAUSES[failover.cause]}.`, details];
+  if (condition.startsWith('service_')) {
+    const from = service.since ? ` since ${moment(service.since)} UTC` : '';
+    return answer(shape, tone === 'bad' ? tone : 'warn', title(`${word} on ${node}`), `Its state is ${service.condition}${from}. `, service.trouble && sentence(`Reason: ${service.trouble}.`));
+  }
+  const moved = failover?.phase === 'done' && !awaitsCheck(failover)
+    && [` It moved here at ${moment(failover.back_at)} UTC after ${downtime(failover)} of downtime, because ${whyMoved(failover)}.`, details];
   return answer(shape, tone === 'ok' && line.protected ? 'ok' : 'warn', title(`${word} on ${node}${line.protected || power.paused ? '' : ', not protected'}`), protection(line, power), moved);
 }
 
-function actions({ name, condition, reasons }, { paused, orders }, backupsKept) {
-  const isUp = ['running', 'degraded', 'unknown'].includes(condition), isBusy = orders.some((it) => !it.done && !it.trouble);
+function actions({ name, condition, reasons }, { paused, orders }, backupsKept, canRelease) {
+  const isUp = ['running', 'degraded', 'unknown'].includes(condition) || condition.startsWith('service_');
+  const isBusy = orders.some((it) => !it.done && !it.trouble);
   const offered = [
     reasons[0]?.code === 'approval' && condition === 'down' && ['approve', 'Lets it start on other hardware.', true],
     ['start', 'Switches it on after a shutdown.', paused && (paused.pause === 'shut_down' || orders[0]?.trouble) && !isBusy],
     ['restart', 'Shuts it down cleanly and starts it.', isUp && !isBusy],
     ['shutdown', 'Shuts it down cleanly and leaves it off.', (isUp || ['starting', 'stopping'].includes(condition)) && !isBusy],
     ['backup', backupsKept ? `Snapshots its volumes. The last ${backupsKept} are kept.` : 'Its policy keeps no backups.', backupsKept && condition !== 'moving'],
+    !isOwner() && (canRelease ? ['move-service', 'Stops its service and starts it on a spare.', isUp] : ['move', 'Shuts it down cleanly and starts it on a spare.', isUp]),
     ['evacuate', 'Switches it off and starts it on other hardware.', condition !== 'moving' && !paused],
     ['nmi', 'Makes its kernel write a crash dump.', (isUp || condition === 'starting') && !isBusy],
   ];
@@ -66,9 +72,9 @@ function readLog(name, power) {
   return get(`/v1/instances/${name}/console`, { plain: true }).catch(problemText);
 }
 
-function ended(isOver, trouble) {
+function ended(hasEnded, trouble) {
   if (trouble) return [state('no', 'bad', 'failed'), h('p', { class: 'small muted' }, trouble)];
-  return isOver ? state('yes', 'ok', 'done') : state('moving', 'busy', 'under way');
+  return hasEnded ? state('yes', 'ok', 'done') : state('moving', 'busy', 'under way');
 }
 
 function orderList(power, backups) {
@@ -85,27 +91,39 @@ function orderList(power, backups) {
   ], all.sort((one, other) => other.order.at - one.order.at));
 }
 
+const words = (...parts) => parts.filter(Boolean).join(' ');
+
+function servicePanel({ addresses = [], mounts = [], units = [], check }, service) {
+  return service && panel('Service', null, pairs(
+    ['State', sentence(words(service.condition, service.trouble && `(${service.trouble})`))],
+    ...(service.warnings ?? []).map((text) => ['Warning', sentence(text)]),
+    ...addresses.map(({ address, link: on, vlan, gateway }) => ['Address', words(address, on && `on ${on}`, vlan && `VLAN ${vlan}`, gateway && `via ${gateway}`)]),
+    ...mounts.map(({ volume, partition, path, type, options }) => ['Mount', words(volume, partition && `partition ${partition}`, `at ${path}`, type, options && `(${options})`)]),
+    ...units.map((unit) => ['Unit', unit]),
+    check && ['Check', check.tcp ? `TCP port ${check.tcp}` : check.http ?? check]));
+}
+
 export async function instancePage(name, view) {
-  const [{ record }, line, power, { events }, { policy }] = await Promise.all([
+  const [{ record, can_release }, line, power, { events }, { policy }] = await Promise.all([
     get(`/v1/instances/${name}`), row('instances', name), get(`/v1/instances/${name}/power`), get('/v1/events', { about: `instance/${name}`, limit: EVENTS_READ_MAX }),
     get(`/v1/instances/${name}/policy`),
   ]);
   // A failover's page has its steps.
   const news = events.filter(({ code }) => !['step_begun', 'step_ended'].includes(code)).slice(-EVENTS_SHOWN_MAX);
-  const { networks = [], volumes = [], boot } = record.instance;
+  const { networks = [], volumes = [], mounts, boot } = record.instance;
   return [
     crumb('instances', isOwner() ? 'Your servers' : 'Instances'),
     head(name),
     status(line, power),
     h('div', { class: 'cols wide-left' },
       stack(consoleLog(name, await readLog(name, power), view), panel('Orders', null, orderList(power, record.backups ?? [])), panel('History', null, history(news))),
-      stack(mayOrder() && panel('Actions', null, actions(line, power, policy.backups?.kept)), panel('Details', null, pairs(
+      stack(servicePanel(record.instance, line.service), mayOrder() && panel('Actions', null, actions(line, power, policy.backups?.kept, can_release)), panel('Details', null, pairs(
         ['Node', nodeLink(line.node)],
         line.spare && ['Spare', nodeLink(line.spare)],
         ['Policy', isOwner() ? line.policy : link(`policies/${line.policy}`, line.policy)],
         line.project && ['Project', line.project],
         ...networks.map(({ vif, vlan, mac }) => (vif ? ['Port', vif] : [`VLAN ${vlan}`, mac])),
-        ...volumes.map(({ volume }, at) => [at ? 'Volume' : 'Root volume', volume]),
+        ...volumes.map(({ volume }, at) => [at || mounts ? 'Volume' : 'Root volume', volume]),
         boot && ['Starts from', boot.image])))),
   ];
 }

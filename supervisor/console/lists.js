@@ -27,12 +27,15 @@ export const nodesPage = async (_, view) => [head('Nodes'), listing(await find('
 
 /** For an owner: tone, headline and sentence. */
 function ownersVerdict({ counts, protected: safe }) {
-  const { down = 0, moving = 0, starting = 0, off = 0 } = counts, all = sum(counts), bare = all - safe - starting - off;
+  const { moving = 0, starting = 0, service_unknown: unknown = 0, service_starting: recovering = 0, off = 0 } = counts;
+  const down = (counts.down ?? 0) + (counts.service_down ?? 0), all = sum(counts), bare = all - safe - starting - off;
   const some = (n) => (all === 1 ? 'Your server is' : `${number(n)} of your ${number(all)} servers ${n === 1 ? 'is' : 'are'}`);
   if (down) return ['bad', `${some(down)} down`, 'Open a server to see why, and what you can do.'];
   if (moving) return ['warn', `${some(moving)} moving to other hardware`, 'There is nothing to do.'];
+  if (unknown) return ['warn', `${some(unknown)} not reporting`, 'It is not known whether the service runs. Tell the operators.'];
   if (bare > 0) return ['warn', `${some(bare)} not protected`, 'Such a server stays down if its hardware fails. Open it to see why, and tell the operators.'];
   if (starting) return ['warn', `${some(starting)} starting`, 'A server is protected again as soon as it is up.'];
+  if (recovering) return ['warn', `${some(recovering)} starting`, 'The service does not answer yet.'];
   if (!safe) return ['warn', all ? 'Your servers are shut down' : 'You have no servers', all > 0 && 'Open a server to start it.'];
   return ['ok', all === 1 ? 'Your server is protected' : `Your ${off ? 'running ' : ''}servers are protected`,
     'If the hardware under a server fails, it starts on other hardware with the same addresses and volumes.'];

@@ -34,6 +34,14 @@ const ORDERS = {
     ...ofInstance(name, 'evacuate'), label: 'Move', title: `Move ${name} to other hardware?`, typed: true,
     what: ['It is switched off without a clean shutdown, and starts on a spare with the same networks and volumes.'],
   }),
+  move: (name) => ({
+    ...ofInstance(name, 'move'), label: 'Move cleanly', title: `Move ${name} to a spare?`, typed: true,
+    what: ['Its node is shut down cleanly and fenced, and it starts on a spare.'],
+  }),
+  'move-service': (name) => ({
+    ...ofInstance(name, 'move'), label: 'Move cleanly', title: `Move ${name} to a spare?`,
+    what: ['Its service is stopped, and started on a spare with the same addresses and volumes.', 'Its node stays on and becomes a spare.'],
+  }),
   approve: (name) => ({
     ...ofInstance(name, 'approve'), label: 'Approve', title: `Approve the move of ${name}?`,
     what: ['Its node is fenced, and it starts on the spare.'],
@@ -53,6 +61,10 @@ const ORDERS = {
   drain: (name) => ({
     ...ofNode(name, 'drain'), label: 'Drain', title: `Move the instance off ${name}?`, typed: true,
     what: ['It is shut down cleanly and fenced, and its instance starts on a spare.', 'It takes no instance until it is uncordoned.'],
+  }),
+  'drain-service': (name) => ({
+    ...ofNode(name, 'drain'), label: 'Drain', title: `Move the instance off ${name}?`, typed: true,
+    what: ['The service is stopped, and started on a spare.', 'The node stays on, and takes no instance until it is uncordoned.'],
   }),
   release: (name) => ({
     ...ofNode(name, 'release'), label: 'Give back', title: `Give ${name} back as a spare?`,

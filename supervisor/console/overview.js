@@ -49,6 +49,9 @@ const PROBLEMS = {
     `${who} ${is} down and not being moved`, because(reason),
     reason?.code === 'hold' && count > 1 ? commonCause(common) : NEXT_STEPS[reason?.code] ?? 'Repair the node, or move the instance yourself.',
     `held/${about[0].node}`],
+  service_down: ({ reason, next, about }, who) => [`The service of ${who} is down`, because(reason), sentence(`${cap(next)}.`), `instances/${about[0].instance}`],
+  service_unknown: ({ reason, about }, who) => [`The service of ${who} is not reported`, because(reason), null, `instances/${about[0].instance}`],
+  untold: ({ reason, next, about }, who) => [`${who} may not come back after a failover`, because(reason), sentence(`${cap(next)}.`), `instances/${about[0].instance}`],
   degraded: ({ reason, about }, who, is) => [`${who} ${is} degraded`, because(reason), 'Check the node’s agent, disks and network.', `nodes/${about[0].node}`],
   unseen: ({ about }, who, is) => [`${who} ${is} not monitored yet`, 'No heartbeat or probe reply has arrived.', 'Check the node’s agent, agent key and probe address.', `nodes/${about[0].node}`],
   unprotected: ({ reason, about }, who, is) => [`${who} ${is} not protected`, because(reason), NEXT_STEPS[reason?.code], `instances/${about[0].instance}`],
@@ -88,7 +91,7 @@ const isHeld = ({ problems }) => problems.some((it) => it.code === 'down' && it.
 /** Shape, tone, a few words, a headline and a sentence. */
 export function verdict(overview) {
   const { instances, armed, covered, losses_total, losses_covered } = overview;
-  const { down = 0, moving = 0, degraded = 0, unknown = 0, off = 0 } = instances;
+  const { down = 0, moving = 0, degraded = 0, unknown = 0, off = 0, service_down, service_unknown, service_starting } = instances;
   const all = sum(instances), bare = all - covered - down - moving - off;
   const are = (n) => `${number(n)} of ${many(all, 'instance')} ${n === 1 ? 'is' : 'are'}`;
   if (has(overview, 'not_acting')) return ['down', 'bad', 'No leader', 'This member sees no working leader', 'Without a leader nothing can fail over. What follows is what this member last knew.'];
@@ -99,12 +102,18 @@ export function verdict(overview) {
     const text = isHeld(overview) ? 'Automatic failover has stopped itself, because so many nodes failed at once.' : `${down === 1 ? 'It stays' : 'They stay'} down until you do what is listed below.`;
     return ['down', 'bad', `${number(down)} down`, `${are(down)} down and ${down === 1 ? 'needs' : 'need'} you`, text];
   }
+  const services = (n, what) => [`${number(n)} ${what}`, `${many(n, 'service is', 'services are')} ${what}`];
+  if (service_down) return ['down', 'bad', ...services(service_down, 'down'), 'The hardware works, so look at the service itself.'];
   if (!armed.armed) return ['warn', 'bad', 'Failover is off', 'Automatic failover is off', 'If a node fails, its instance stays down.'];
   if (moving) return ['moving', 'warn', `${number(moving)} moving`, `${are(moving)} moving to a spare`, 'There is nothing to do yet.'];
   if (degraded) return ['warn', 'warn', `${number(degraded)} degraded`, `${are(degraded)} degraded`, 'If that lasts, it counts as a failure.'];
+  if (service_unknown) return ['warn', 'warn', ...services(service_unknown, 'not reported'), 'It is not known whether it runs.'];
   if (unknown) return ['warn', 'warn', `${number(unknown)} not monitored`, `${are(unknown)} not monitored yet`, 'An instance is protected once it has been seen running.'];
   if (bare > 0) return ['warn', 'warn', `${number(bare)} not protected`, `${are(bare)} not protected`, 'Nothing is down.'];
+  if (service_starting) return ['moving', 'warn', ...services(service_starting, 'starting'), 'There is nothing to do yet.'];
   if (all === off) return ['maintenance', 'warn', 'All shut down', 'No instance is running', 'They were shut down on request.'];
+  const untold = overview.problems.find((it) => it.code === 'untold')?.count;
+  if (untold) return ['warn', 'warn', `${number(untold)} not described`, `${are(untold)} not described to the spares`, 'If a node fails, a spare is powered on, but not told what to run.'];
   return ['running', 'ok', 'All protected', all - off === 1 ? 'The running instance is protected' : `All ${number(all - off)} running instances are protected`,
     `If a node fails, its instance starts on a spare by itself.${losses_covered < losses_total ? ' The loss of a whole rack or feed would need you.' : ''}`];
 }

@@ -2,7 +2,7 @@
 
 import { isOwner } from './api.js';
 import { h, icon } from './dom.js';
-import { CAUSES, CONDITIONS, REASONS, clock, day, downtime, moment, number, sentence, sight, variant, why } from './words.js';
+import { CAUSES, CONDITIONS, REASONS, awaitsCheck, clock, day, downtime, moment, number, sentence, sight, variant, why } from './words.js';
 
 export const link = (to, ...text) => h('a', { href: `#/${to}` }, text);
 export const button = (to, text) => h('a', { class: 'button', href: `#/${to}` }, text);
@@ -52,8 +52,10 @@ export const pager = (next, view) => (next || view.pages.length > 0) && h('div',
 function result(failover) {
   const { phase, stuck, instance } = failover;
   if (stuck) return state('down', 'bad', isOwner() ? 'stuck' : 'needs you');
+  if (phase === 'failed') return state('down', 'bad', 'service did not start');
+  if (phase === 'done' && awaitsCheck(failover)) return state('warn', 'warn', 'check not passed');
   if (phase === 'done') return state('yes', 'ok', instance ? `back after ${downtime(failover)}` : 'fenced');
-  return ['cancelled', 'replaced'].includes(phase) ? state('dot', 'rest', phase) : state('moving', 'busy', phase);
+  return ['cancelled', 'replaced'].includes(phase) ? state('dot', 'rest', phase) : state('moving', 'busy', failover.clean && phase === 'fencing' ? 'isolating' : phase);
 }
 
 export const refusalTable = (records) => table([
@@ -98,6 +100,10 @@ const EVENTS = {
   started: ({ instance }) => ['yes', 'ok', `${instance} is up again`],
   failover_stuck: () => ['down', 'bad'],
   failover_done: () => ['yes', 'ok'],
+  failover_failed: () => ['down', 'bad'],
+  holder_silent: () => ['warn', 'warn'],
+  http_probed: ({ answers }) => (answers ? ['yes', 'ok'] : ['down', 'bad']),
+  service_changed: ({ state: now }) => ({ running: ['yes', 'ok'], restarting: ['warn', 'warn'], failed: ['down', 'bad'] })[now] ?? ['dot', 'rest'],
 };
 
 /** Shape, tone and words of an event. `asRecorded`: always its own sentence, for that is what a search looks at. */

@@ -26,7 +26,11 @@ export function took(ms) {
   return hours < 48 ? `${hours} h ${minutes % 60} min` : `${Math.floor(hours / 24)} days`;
 }
 
-export const downtime = ({ back_at, down_since, down_since_exact }) => `${down_since_exact ? '' : 'at least '}${took(back_at - down_since)}`;
+/** A failover is done when the units are started. The service is back when its check has passed. */
+export const awaitsCheck = ({ starts_service, check_passed_at }) => starts_service && !check_passed_at;
+export const isOver = (phase) => ['done', 'cancelled', 'replaced', 'failed'].includes(phase);
+
+export const downtime = ({ back_at, check_passed_at, down_since, down_since_exact }) => `${down_since_exact ? '' : 'at least '}${took((check_passed_at ?? back_at) - down_since)}`;
 
 const UNITS = { ms: 1, s: 1000, m: 60000, h: 3600000, d: 86400000 };
 export const millis = (text) => [...text.matchAll(/(\d+)(ms|[smhd])/g)].reduce((all, [, n, unit]) => all + n * UNITS[unit], 0);
@@ -40,7 +44,9 @@ export const sentence = (text) => text.split('`').map((part, at) => (at % 2 ? h(
 /** Shape, tone and word. Round is well, square is not; filled carries an instance, hollow does not. */
 export const CONDITIONS = {
   down: ['down', 'bad', 'Down'],
+  service_down: ['down', 'bad', 'Service down'],
   fencing: ['down', 'bad', 'Being fenced'],
+  service_unknown: ['unknown', 'warn', 'Service unknown'],
   degraded: ['warn', 'warn', 'Degraded'],
   moving: ['moving', 'busy', 'In failover'],
   fenced: ['fenced', 'warn', 'Fenced'],
@@ -48,6 +54,7 @@ export const CONDITIONS = {
   maintenance: ['maintenance', 'rest', 'Maintenance'],
   stopping: ['maintenance', 'busy', 'Shutting down'],
   starting: ['moving', 'busy', 'Starting'],
+  service_starting: ['moving', 'busy', 'Service starting'],
   off: ['maintenance', 'rest', 'Shut down'],
   unknown: ['unknown', 'rest', 'Not seen yet'],
   cordoned: ['spare', 'warn', 'Spare, cordoned'],
@@ -62,7 +69,10 @@ export const CAUSES = {
   gray_too_long: 'was degraded for too long',
   ordered: 'was taken out of service on request',
   did_not_start: 'did not start in time',
+  service_failed: 'could not keep the service running',
 };
+
+export const whyMoved = ({ from, cause, clean }) => (clean && cause === 'ordered' ? 'somebody asked for the move' : `${from} ${CAUSES[cause]}`);
 
 const OWNERS_REASONS = {
   no_fitting_spare: 'no spare hardware fits it',
@@ -121,6 +131,7 @@ export function outcome(end, withReading = true) {
     const seen = { on: 'seen on', off_twice: 'seen off twice', read_back: withReading ? values : 'checked', diagnosed: 'read' };
     return ['ok', 'yes', seen[kind] ?? 'accepted'];
   }
+  if (kind === 'failed' && values?.last) return ['bad', 'no', `failed: ${values.last}`];
   if (values?.last) return ['bad', 'no', `accepted, but still ${values.last} after ${took(millis(values.waited))}`];
   return ['bad', 'no', kind.replaceAll('_', ' ') + (typeof values === 'string' ? `: ${values}` : '')];
 }

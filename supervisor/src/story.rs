@@ -143,3 +143,120 @@ fn view(plan: PlanId) -> View {
         checks: vec![],
     }
 }
+
+/// A provider and the held instance `orders` on n1.
+pub(crate) const ORDERS: &str = r#"
+[[provider]]
+name = "nas"
+kind = "shared"
+volumes.orders = { url = "iscsi://192.0.2.20/iqn.2026-01.example.nas:orders/0" }
+[[instance]]
+name = "orders"
+node = "n1"
+policy = "quick"
+volumes = [{ provider = "nas", volume = "orders" }]
+mounts = [{ volume = "orders", path = "/srv/orders" }]
+addresses = [{ address = "192.0.2.50/24" }]
+units = ["postgresql.service"]
+check = { tcp = 5432 }
+"#;
+
+/// The report of a holder that has `orders`.
+pub(crate) fn holding(state: ServiceState, reached: Option<Milestone>, epoch: Epoch) -> HolderStatus {
+    let holding = Holding {
+        instance: name("orders"),
+        epoch,
+        volumes: [Volume { provider: name("nas"), volume: name("orders") }].into(),
+        addresses: [name("192.0.2.50")].into(),
+        reached,
+        state,
+        owners: Owners::default(),
+        warnings: vec![],
+    };
+    HolderStatus { holding: Some(holding), ..HolderStatus::default() }
+}
+
+impl Story {
+    pub(crate) fn report(&mut self, seconds: u64, node: &str, status: HolderStatus) {
+        let seen = self.state.applied;
+        self.leads(seconds, Step::Holder { node: name(node), seen, status: Box::new(status) });
+    }
+
+    /// The holder has started the units of `orders`, with this result.
+    pub(crate) fn service(&mut self, seconds: u64, node: &str, state: ServiceState) {
+        let epoch = self.state.instances[&name::<InstanceId>("orders")].epoch;
+        let reached =
+            if state == ServiceState::Running { Milestone::CheckPassed } else { Milestone::UnitsStarted };
+        self.report(seconds, node, holding(state, Some(reached), epoch));
+    }
+
+    pub(crate) fn last_plan(&self) -> &Plan {
+        self.state.plans.values().next_back().unwrap()
+    }
+
+    /// After [`moved`]: the units are started, and the check has not passed.
+    pub(crate) fn finish_move(&mut self) {
+        self.service(65, "n2", ServiceState::Starting { trouble: None });
+        self.leads(65, Step::Finish { plan: self.last_plan().id, seen: "units started".into() });
+    }
+}
+
+/// `orders` runs on n1, and n2 is a warm spare.
+pub(crate) fn held() -> Story {
+    let mut story = Story::default();
+    story.state.level = Level::SERVICES;
+    let nodes = (1..=2).map(|number| Node { ports: vec![], ..node_described(number) }).collect();
+    story.then(
+        0,
+        "admin",
+        Command::Describe(Box::new(Documents { nodes, ..toml::from_str(ORDERS).unwrap() })),
+    );
+    story.then(1, "admin", Command::Arm { reason: "go live".into() });
+    story.then(3, "member/m1", Command::TookOver { member: MemberId(1), boot: BootId(7) });
+    for node in ["n1", "n2"] {
+        story.leads(
+            4,
+            Step::Judge { node: name(node), verdict: Verdict::Healthy, evidence: Evidence::default() },
+        );
+        let alive = Sight::Alive { epoch: Epoch(0), write_stale: None, few_paths: None };
+        story
+            .view
+            .nodes
+            .insert(name(node), NodeView { sights: [(MemberId(1), alive)].into(), ..NodeView::default() });
+    }
+    story.service(5, "n1", ServiceState::Running);
+    let prepared = [(name("orders"), Prepared::default())].into();
+    story.report(5, "n2", HolderStatus { prepared, ..HolderStatus::default() });
+    story
+}
+
+/// A planned move: n1 has released `orders`, and n2 has its volume and its address.
+pub(crate) fn moved() -> Story {
+    let mut story = held();
+    let (instance, n1, n2): (InstanceId, NodeId, NodeId) = (name("orders"), name("n1"), name("n2"));
+    story.then(59, "admin", Command::Move { instance: instance.clone(), to: None, reason: "patch".into() });
+    let decision = Decision {
+        instance: Some(instance.clone()),
+        from: n1.clone(),
+        spare: Some(n2.clone()),
+        cause: Cause::Ordered,
+        evidence: Evidence::default(),
+        policy: (name("quick"), LogIndex(0)),
+        gates: vec![],
+        runners_up: vec![],
+        shutdown: Some(Millis::secs(120)),
+        start: Start::Warm,
+        rollback: None,
+    };
+    let plan = PlanId(story.leads(60, Step::Begin(Box::new(decision))).0);
+    let action = Action::StopService { node: n1, instance: instance.clone() };
+    let released = Some(story.leads(60, Step::Intend { plan, action }));
+    story.report(62, "n1", HolderStatus { released, ..HolderStatus::default() });
+    story.leads(62, Step::Place { plan, tried: Millis(0) });
+    let epoch = story.last_plan().epoch;
+    story.leads(62, Step::Intend { plan, action: Action::StartService { node: n2, instance, epoch } });
+    for (seconds, reached) in [(63, Milestone::Mounted), (64, Milestone::AddressesAdded)] {
+        story.report(seconds, "n2", holding(ServiceState::Starting { trouble: None }, Some(reached), epoch));
+    }
+    story
+}

@@ -9,7 +9,7 @@ mod policy;
 mod tenant;
 mod user;
 
-pub(crate) use instance::{ColdStart, InstanceVerb};
+pub(crate) use instance::{ColdStart, InstanceAdd, InstanceMove, InstanceSet, InstanceVerb};
 pub(crate) use inventory::{Export, Import, NodeSet, Writing};
 pub(crate) use node::{
     NodeAdd, NodeDelete, NodeOfferDisk, NodeRelease, OnOff, PowerOn, PowerOrder, PowerVerb,
@@ -406,9 +406,10 @@ pub(crate) enum NodeVerb {
         after_help = "Example:\n  hactl node delete node-3 --reason 'sent back, RMA-4711'\n  hactl node delete node-3 --reason scrapped --yes node-3 --force"
     )]
     Delete(NodeDelete),
-    /// Shut a node down cleanly and move its instance to a spare.
+    /// Cordon a node and move its instance cleanly to a spare.
     ///
-    /// The node is cordoned, asked to shut down, and then fenced.
+    /// An instance with addresses, mounts or units is stopped, and the node stays on. With any other, the node is asked to shut
+    /// down, and then fenced.
     #[command(
         after_help = "Example:\n  hactl node drain node-3 --reason 'new DIMMs' --wait\n  hactl node drain node-3 --reason 'new DIMMs' --shutdown 10m --yes node-3"
     )]
@@ -418,7 +419,7 @@ pub(crate) enum NodeVerb {
         /// Reason, recorded in the event log.
         #[arg(long)]
         reason: String,
-        /// Time allowed for the shutdown, e.g. 10m (default: the policy's takeover.shutdown_deadline).
+        /// Time allowed to stop or shut down, e.g. 10m (default: the policy's takeover.shutdown_deadline).
         #[arg(long, value_name = "TIME")]
         shutdown: Option<policies::Millis>,
         #[command(flatten)]
@@ -536,6 +537,9 @@ pub(crate) struct NewNode {
     /// The GUID that its BMC must report before any power-off.
     #[arg(long)]
     pub(crate) guid: Option<String>,
+    /// The member that runs on this server.
+    #[arg(long, value_name = "ID")]
+    pub(crate) member: Option<u64>,
 }
 
 #[derive(Debug, Subcommand)]

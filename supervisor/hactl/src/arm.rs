@@ -31,5 +31,5 @@ fn warnings(coverage: &Coverage) -> Vec<String> {
         Cover::Uncovered(why) => Some(format!("warning: {name} would not fail over: {why}. See `hactl status`")),
         Cover::Spare(_) | Cover::Lesser { .. } | Cover::Moving(_) => None,
     });
-    first_of(lines, NAMED_MAX)
+    first_of(lines, NAMED_MAX).into_iter().chain(crate::render::untold_warning(coverage)).collect()
 }

@@ -49,6 +49,7 @@ fn with_names(verb: Command, group: &str) -> Command {
     let name = verb.get_name().to_owned();
     verb.mut_subcommands(|verb| with_names(verb, group)).mut_args(|arg| {
         let lists: &[&str] = match (group, name.as_str(), arg.get_id().as_str()) {
+            ("instance", "add", "node") | ("instance", "move", "to") => &["spares"],
             (_, "add", _) => return arg,
             (_, _, "node") | ("node", _, "name") | ("spare", "release", "name") => &["nodes"],
             (_, _, "instance") | ("instance", _, "name") => &["instances"],

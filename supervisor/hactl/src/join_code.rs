@@ -19,6 +19,9 @@ pub(crate) struct JoinCommand {
     node: String,
     command: String,
     expires: Wall,
+    /// Options for the services that exist. They are not in `command`: a node that allows a unit no longer starts it by itself.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    allow: String,
 }
 
 impl Session {
@@ -33,16 +36,21 @@ impl Session {
         ttl: Millis,
         members: &str,
     ) -> Result<JoinCommand, Failure> {
+        let allow = crate::inventory::allow_options(&self.exported("instance", false).await?.instances);
         let path = format!("/v1/nodes/{}/join-code", segment(name));
         let created = self.client.order(Method::POST, &path, &NewJoinCode { ttl }).await;
         let JoinCode { code, expires } = created.map_err(crate::inventory::with_upgrade_hint)?;
         let command = format!("ha-agent join {name} --members {members} --code {code}");
-        Ok(JoinCommand { node: name.to_owned(), command, expires })
+        Ok(JoinCommand { node: name.to_owned(), command, expires, allow })
     }
 
-    pub(crate) fn render_join(&self, JoinCommand { node, command, expires }: &JoinCommand) -> String {
+    pub(crate) fn render_join(&self, JoinCommand { node, command, expires, allow }: &JoinCommand) -> String {
         let until = supervisor::time::local(*expires, &self.printer.screen().zone);
-        format!("Run this as root on {node}. The code works once, until {until}:\n\n  {command}\n")
+        let allow = if allow.is_empty() { "--allow-unit UNIT --allow-path PATH" } else { allow };
+        format!(
+            "Run this as root on {node}. The code works once, until {until}:\n\n  {command}\n\n\
+             To let the cluster start services there, add: {allow}\n"
+        )
     }
 
     /// The value of `--members`, ready for a shell. Only each member itself knows its heartbeat address.

@@ -16,6 +16,7 @@ mod context;
 mod contexts;
 mod drill;
 mod feed;
+mod instance_move;
 mod instance_power;
 mod inventory;
 mod join_code;

@@ -63,9 +63,16 @@ impl Session {
             }
             added.join = Some(join?);
         }
-        let next = match add.instance {
-            Some(_) => String::new(),
-            None => format!("\nThen shut {name} down. Once it is off, run `hactl spare drill {name}`.\n"),
+        let next = match (&add.instance, add.node.member) {
+            (Some(instance), _) => {
+                format!(
+                    "\nThen give {instance} its units, addresses and mounts with `hactl instance set {instance}`.\n"
+                )
+            }
+            (None, Some(_)) => String::new(),
+            (None, None) => format!(
+                "\nWith these options, leave {name} on. Without them, shut it down, then run `hactl spare drill {name}`.\n"
+            ),
         };
         self.print(&added, |Added { described, join }| {
             let join = join.as_ref().map(|join| self.render_join(join) + &next).unwrap_or_default();
@@ -184,12 +191,12 @@ fn node(add: &NewNode, device: FenceDevice) -> Result<Node, Failure> {
         probe: Probe { tcp, icmp: add.address.map(|ip| ip.to_string()), ..Probe::default() },
         agent_key: None,
         links: BTreeMap::new(),
-        member: None,
+        member: add.member.map(policies::MemberId),
         capabilities: policies::Capabilities::default(),
     })
 }
 
-fn pairs(option: &str, texts: &[String]) -> Result<BTreeMap<String, String>, Failure> {
+pub(crate) fn pairs(option: &str, texts: &[String]) -> Result<BTreeMap<String, String>, Failure> {
     let mut pairs = BTreeMap::new();
     for text in texts {
         let pair = text.split_once('=').filter(|(key, value)| !key.is_empty() && !value.is_empty());

@@ -13,7 +13,7 @@ use reqwest::Method;
 use std::io::Write;
 use std::path::Path;
 use std::process::{Command, ExitCode};
-use supervisor::api::answers::{Committed, PolicyDetail};
+use supervisor::api::answers::{Committed, InstanceLine, PolicyDetail};
 use supervisor::api::{Became, Code, Deleting, EffectivePolicy, Policing, PolicyVersion, Problem};
 use supervisor::client::ClientError;
 use supervisor::document;
@@ -93,6 +93,14 @@ impl Session {
     async fn lint_in_force(&self) -> Done {
         let unable: Vec<Unable> = self.client.get("/v1/lint").await?;
         self.printer.print(&unable, |unable| render::policy_lint(unable, &self.printer.screen()))?;
+        let coverage: policies::Coverage = self.client.get("/v1/coverage").await?;
+        let mut notes = Vec::from_iter(render::untold_warning(&coverage));
+        if !coverage.needs_power_off.is_empty() {
+            let policies: Vec<PolicyDetail> = self.client.get("/v1/policies").await?;
+            let instances: Vec<InstanceLine> = self.client.get("/v1/instances").await?;
+            notes.extend(render::isolation_notes(&coverage, &policies, &instances));
+        }
+        crate::wait::Told::default().tell(notes)?;
         Ok(if unable.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(1) })
     }
 

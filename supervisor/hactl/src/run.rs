@@ -268,7 +268,7 @@ impl Session {
                 self.tell_end("maintenance ends", until.filter(|_| on))
             }
             NodeVerb::Drain { name, reason, shutdown, yes, force, wait } => {
-                self.confirm_node(&name, yes, "It will be shut down, then fenced").await?;
+                self.confirm_node(&name, yes, self.drain_warning(&name).await?).await?;
                 let node: NodeDetail = self.client.get(&format!("/v1/nodes/{}", segment(&name))).await?;
                 let (path, draining) = (path(&name, "drain"), Draining { reason, shutdown });
                 let committed: Committed =
@@ -378,6 +378,9 @@ impl Session {
                 let order = self.commit(&path, &Reason { reason }).await?;
                 self.wait_for_evacuation(wait.wait, order, &name).await
             }
+            InstanceVerb::Add(add) => self.add_instance(*add).await,
+            InstanceVerb::Set(set) => self.set_instance(set).await,
+            InstanceVerb::Move(order) => self.move_instance(order).await,
             InstanceVerb::ColdStart(start) => self.cold_start(start).await,
             InstanceVerb::Adopt { name, node, reason } => {
                 self.order(&format!("/v1/instances/{}/adopt", segment(&name)), &Adopting { node, reason })
@@ -407,7 +410,7 @@ impl Session {
             InstanceVerb::Nmi(order) => self.interrupt_instance(order).await,
             InstanceVerb::Console(console) => console::attach(&self.client, "instances", &console).await,
             InstanceVerb::Delete { name, reason, yes, force } => {
-                self.confirm_name(&name, yes, "It will no longer be protected")?;
+                self.confirm_name(&name, yes, self.delete_warning(&name).await?)?;
                 let path = format!("/v1/instances/{}", segment(&name));
                 let committed: Committed =
                     self.order_gated(Method::DELETE, &path, &Reason { reason }, force.force).await?;

@@ -39,7 +39,7 @@ const VERBS: &[(&str, Prints)] = &[
     (
         "coverage",
         Own(
-            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (failed provider checks, if any), `fences` (by node: fence checks with findings, if any); with `--losing` one of `losses`",
+            "`Coverage`: `instances` (by name: `spare`, `lesser`, `moving` or `uncovered`), `losses` (by domain: `spares`, `gives_up`, `held`), `troubles` (failed provider checks, if any), `fences` (by node: fence checks with findings, if any), `needs_power_off` (by instance), `untold`; with `--losing` one of `losses`",
         ),
     ),
     (
@@ -56,6 +56,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("failover show", Answer("get", "/v1/failovers/{id}")),
     ("fence", Answer("post", "/v1/nodes/{name}/fence")),
     ("import", DESCRIBED),
+    ("instance add", DESCRIBED),
     ("instance adopt", COMMITTED),
     ("instance backup", Answer("post", "/v1/instances/{name}/backup")),
     ("instance cold-start", Text("its progress")),
@@ -63,9 +64,11 @@ const VERBS: &[(&str, Prints)] = &[
     ("instance delete", Answer("delete", "/v1/instances/{name}")),
     ("instance evacuate", Answer("post", "/v1/instances/{name}/evacuate")),
     ("instance list", Answer("get", "/v1/instances")),
+    ("instance move", Answer("post", "/v1/instances/{name}/move")),
     ("instance nmi", Answer("post", "/v1/instances/{name}/nmi")),
     ("instance reboot", Answer("post", "/v1/instances/{name}/start")),
     ("instance restore", Answer("post", "/v1/instances/{name}/restore")),
+    ("instance set", DESCRIBED),
     ("instance show", Answer("get", "/v1/instances/{name}")),
     ("instance shutdown", Answer("post", "/v1/instances/{name}/shutdown")),
     ("instance start", Answer("post", "/v1/instances/{name}/start")),
@@ -80,7 +83,12 @@ const VERBS: &[(&str, Prints)] = &[
     ("node cordon", Answer("post", "/v1/nodes/{name}/cordon")),
     ("node delete", Answer("delete", "/v1/nodes/{name}")),
     ("node drain", Answer("post", "/v1/nodes/{name}/drain")),
-    ("node join-code", Own("`JoinCommand`: `node`, `command`, `expires`")),
+    (
+        "node join-code",
+        Own(
+            "`JoinCommand`: `node`, `command`, `expires`, `allow` (options for the services that exist, if any)",
+        ),
+    ),
     ("node list", Answer("get", "/v1/nodes")),
     ("node maintenance", Answer("post", "/v1/nodes/{name}/maintenance")),
     ("node nmi", Answer("post", "/v1/nodes/{name}/nmi")),

@@ -8,12 +8,12 @@ use crate::inventory::with_upgrade_hint;
 use crate::output::say;
 use crate::run::{Done, Failure, Session};
 use crate::wait::Told;
-use policies::{InstanceId, NodeId, NodeState, Pause, Verdict, Wall};
+use policies::{Instance, InstanceId, NodeId, NodeState, Pause, Verdict, Wall};
 use reqwest::Method;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
-use supervisor::api::answers::{Committed, InstanceLine, NodeDetail, NodeLine};
+use supervisor::api::answers::{Committed, InstanceDetail, InstanceLine, NodeDetail, NodeLine};
 use supervisor::api::{Comparison, Limited, Powering};
 use supervisor::client::ClientError;
 use supervisor::clock;
@@ -29,14 +29,13 @@ struct Dark {
     is_off: bool,
 }
 
-fn rank(instance: &InstanceLine) -> Result<i64, Failure> {
-    instance.labels.get(ORDER_LABEL).map_or(Ok(0), |text| {
-        text.parse().map_err(|_| {
-            Failure::Usage(format!(
-                "label {ORDER_LABEL} of {} is {text:?}; make it a whole number",
-                instance.name
-            ))
-        })
+fn rank(instance: &Instance) -> Result<i64, Failure> {
+    instance.start_order().map_err(|_| {
+        let text = instance.labels.get(ORDER_LABEL).map_or("", String::as_str);
+        Failure::Usage(format!(
+            "label {ORDER_LABEL} of {} is {text:?}; make it a whole number",
+            instance.name
+        ))
     })
 }
 
@@ -93,7 +92,9 @@ impl Session {
                         node: node.name.clone(),
                         is_off: power == Some("off"),
                     };
-                    groups.entry(rank(instance)?).or_default().push(dark);
+                    let detail: InstanceDetail =
+                        self.client.get(&format!("/v1/instances/{}", instance.name)).await?;
+                    groups.entry(rank(&detail.record.instance)?).or_default().push(dark);
                     continue;
                 }
                 Some(_) | None => "has no power reading; repeat this command when its BMC answers",

@@ -6,7 +6,8 @@
 use super::overview::Overview;
 use policies::{
     Armed, Because, Cause, Checked, Coverage, Event, InstanceId, InstanceRecord, LogIndex, MemberId, NodeId,
-    NodeRecord, NodeState, NodeView, Order, Phase, Plan, PlanId, Policy, PolicyId, TenantId, Verdict, Wall,
+    NodeRecord, NodeState, NodeView, Order, Phase, Plan, PlanId, Policy, PolicyId, ServiceHealth, TenantId,
+    Verdict, Wall,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -364,6 +365,11 @@ pub struct InstanceLine {
     /// Its labels.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
+    /// Its service: `condition` (`starting`, `running`, `restarting`, `failed`, `stopping` or `unknown`), `since`, `trouble` and
+    /// `warnings`. Absent without addresses, mounts or units, unless its node's `probe.http` fails.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub service: Option<ServiceHealth>,
 }
 
 /// Response to `instance show`.
@@ -378,6 +384,9 @@ pub struct InstanceDetail {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub because: Option<Because>,
+    /// True if a move or a drain has its holder stop it, so that its node stays on.
+    #[serde(default)]
+    pub can_release: bool,
     /// Its failovers, newest first.
     pub failovers: Vec<FailoverLine>,
     /// Provider checks of its volumes and boot source; reported only by the leader.

@@ -267,7 +267,7 @@ pub struct Draining {
     pub shutdown: Option<Millis>,
 }
 
-/// Cordons a node, shuts it down cleanly and moves its instance.
+/// Cordons a node and moves its instance. The node is shut down, unless its holder can stop the instance.
 #[utoipa::path(post, path = "/v1/nodes/{name}/drain", params(("name" = String, Path), Force), request_body = Draining, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn drain(
     State(state): State<ApiState>,
@@ -337,7 +337,7 @@ pub(super) async fn delete_node(
     order.delete_gated(what, force).await
 }
 
-/// Stops protecting an instance. It keeps running, and its node is cordoned.
+/// Deletes an instance and cordons its node. One with addresses, mounts or units is stopped; any other keeps running.
 #[utoipa::path(delete, path = "/v1/instances/{name}", params(("name" = String, Path), Force), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn delete_instance(
     Path(name): Path<String>,

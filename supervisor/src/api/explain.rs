@@ -5,6 +5,7 @@
 //! prints what was recorded.
 
 use crate::api::facts::Facts;
+use crate::api::{progress, services};
 use policies::{
     Backup, Decision, Errand, Evidence, InstanceId, Intent, NodeId, NodeRecord, Order, Outcome, Plan, PlanId,
     Power, Seen, Start, Waiting, Wall,
@@ -31,7 +32,7 @@ pub struct Explanation {
 /// One question and its answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Section {
-    /// `seen`, `judged`, `planned`, `attempted`, `proved`, `reached`, `done by hand`, `done by the cluster`, `backed up`.
+    /// `seen`, `judged`, `planned`, `attempted`, `proved`, `released`, `reached`, `service`, `done by hand`, `done by the cluster`, `backed up`.
     pub question: String,
     /// What is recorded.
     pub lines: Vec<Line>,
@@ -89,7 +90,7 @@ fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
     let takes_part = |plan: &&Plan| plan.decision.from == *name || plan.decision.spare.as_ref() == Some(name);
     let plan = facts.state.plans.values().rev().find(takes_part);
     let mut sections = vec![seen(facts, name), judged(record)];
-    sections.extend(plan.map(planned).into_iter().flatten());
+    sections.extend(plan.into_iter().flat_map(|plan| planned(facts, plan)));
     for (question, manual) in [("done by hand", true), ("done by the cluster", false)] {
         let errands = record.errands.iter().filter(|it| it.is_manual() == manual);
         let lines: Vec<Line> = errands.flat_map(errand).collect();
@@ -101,6 +102,9 @@ fn explain_node(facts: Facts<'_>, name: &NodeId) -> Option<Explanation> {
         plan.filter(|plan| !plan.phase.is_over()).map_or(&[][..], |plan| plan_waiting(facts, plan.id));
     let reasons = if believed.is_empty() { committed } else { believed };
     let mut answer = format!("{name} is {}; health: {}", record.state, record.verdict);
+    let health = facts.state.instance_on(name).and_then(|it| facts.state.service_health(it));
+    answer.extend(health.map(|health| format!("; service {health}")));
+    answer.extend(services::holder_fault(record).map(|fault| format!("; {fault}")));
     if record.cordoned {
         answer.push_str("; cordoned, so it is not a failover target");
     }
@@ -118,9 +122,11 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
     let record = facts.state.instances.get(name)?;
     let node = facts.state.nodes.get(&record.node);
     let plan = facts.state.plans.values().rev().find(|plan| plan.decision.instance.as_ref() == Some(name));
-    let mut sections = vec![seen(facts, &record.node)];
+    let health = facts.state.service_health(record);
+    let mut sections = Vec::from_iter(health.as_ref().map(|health| service(facts, record, health)));
+    sections.push(seen(facts, &record.node));
     sections.extend(node.map(judged));
-    sections.extend(plan.map(planned).into_iter().flatten());
+    sections.extend(plan.into_iter().flat_map(|plan| planned(facts, plan)));
     if let Some(newest) = record.backups.last() {
         sections.push(section("backed up", backed_up(newest), "nothing"));
     }
@@ -133,9 +139,11 @@ fn explain_instance(facts: Facts<'_>, name: &InstanceId) -> Option<Explanation> 
     let belief = node.map_or_else(|| "unknown".to_owned(), |node| node.verdict.to_string());
     let mut answer =
         format!("{name} is assigned to {} (epoch {}); node health: {belief}", record.node, record.epoch);
+    answer.extend(health.map(|health| format!("; service: {}", health.condition)));
     if let Some(order) = &record.evacuate {
         let Order { by, reason, .. } = &order.order;
-        answer.push_str(&format!("; {by} requested its evacuation ({reason})"));
+        let what = if order.destination.is_some() { "move" } else { "evacuation" };
+        answer.push_str(&format!("; {by} requested its {what} ({reason})"));
     }
     Some(finish(facts, format!("instance/{name}"), answer, facts.sentences(&reasons, node), sections))
 }
@@ -152,7 +160,7 @@ fn explain_plan(facts: Facts<'_>, id: PlanId) -> Option<Explanation> {
         answer.push_str(&format!("; stuck, needs an operator: {stuck}"));
     }
     let reasons = facts.sentences(plan_waiting(facts, id), None);
-    Some(finish(facts, format!("failover/{id}"), answer, reasons, planned(plan)))
+    Some(finish(facts, format!("failover/{id}"), answer, reasons, planned(facts, plan)))
 }
 
 fn plan_waiting(facts: Facts<'_>, id: PlanId) -> &[Waiting] {
@@ -176,6 +184,15 @@ fn finish(
 fn section(question: &str, lines: Vec<Line>, none: &str) -> Section {
     let lines = if lines.is_empty() { vec![Line::now(none)] } else { lines };
     Section { question: question.to_owned(), lines }
+}
+
+fn service(facts: Facts<'_>, record: &policies::InstanceRecord, health: &policies::ServiceHealth) -> Section {
+    let mut lines = vec![Line { at: health.since, text: health.to_string() }];
+    lines.extend(health.warnings.iter().map(|warning| Line::now(format!("warning: {warning}"))));
+    let outage =
+        services::outage(facts.state, record).filter(|(kind, _)| *kind != services::Outage::Starting);
+    lines.extend(outage.map(|(kind, _)| Line::now(format!("next: {}", services::next_step(record, kind)))));
+    section("service", lines, "nothing")
 }
 
 fn seen(facts: Facts<'_>, name: &NodeId) -> Section {
@@ -220,17 +237,19 @@ fn judged(record: &NodeRecord) -> Section {
     section("judged", lines, "no verdict has been committed yet")
 }
 
-fn planned(plan: &Plan) -> Vec<Section> {
+fn planned(facts: Facts<'_>, plan: &Plan) -> Vec<Section> {
+    let is_clean = services::is_clean_move(facts.state, plan);
     let attempted = plan.intents.iter().flat_map(attempt).collect();
     let proved = plan.proof.iter().map(|proof| {
-        let tokens: Vec<String> = proof.rests_on().map(|token| token.to_string()).collect();
+        let release = plan.service_stop().filter(|_| is_clean).map(|stop| stop.token);
+        let tokens = Vec::from_iter(release.into_iter().chain(proof.rests_on()).map(|it| it.to_string()));
         Line::now(format!("{proof}; based on log entries {}", tokens.join(", ")))
     });
-    let reached = plan.entered.iter().map(|(phase, at)| Line::at(*at, phase.to_string()));
+    let reached = progress::timeline(plan).into_iter().map(|(at, stage)| Line::at(at, stage));
     vec![
-        section("planned", decided(plan), "nothing"),
+        section("planned", decided(plan, is_clean || plan.service_stop().is_some()), "nothing"),
         section("attempted", attempted, "no action taken yet"),
-        section("proved", proved.collect(), "not yet"),
+        section(if is_clean { "released" } else { "proved" }, proved.collect(), "not yet"),
         section("reached", reached.collect(), "nothing yet"),
     ]
 }
@@ -251,7 +270,7 @@ fn evidence(at: Wall, evidence: &Evidence) -> Vec<Line> {
     lines.into_iter().map(|line| Line::at(at, line)).collect()
 }
 
-fn decided(plan: &Plan) -> Vec<Line> {
+fn decided(plan: &Plan, stops_service: bool) -> Vec<Line> {
     let Decision {
         instance,
         from,
@@ -272,7 +291,8 @@ fn decided(plan: &Plan) -> Vec<Line> {
     };
     let (policy, version) = policy;
     let mut lines = vec![Line::at(plan.at, what), Line::at(plan.at, format!("cause: {cause}"))];
-    lines.extend(shutdown.map(|time| Line::at(plan.at, format!("{from} has {time} to shut down first"))));
+    let stop = if stops_service { "stop the service" } else { "shut down" };
+    lines.extend(shutdown.map(|time| Line::at(plan.at, format!("{from} has {time} to {stop} first"))));
     lines.extend(match start {
         Start::PowerOn => None,
         Start::Warm => Some(Line::at(plan.at, "warm spare: takes over without a boot")),

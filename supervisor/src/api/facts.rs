@@ -3,6 +3,7 @@
 //! Why it exists: each answer is put together in one place, whoever asks. What it never does: show a secret, sealed or not.
 
 use super::answers::*;
+use super::services;
 use crate::seal;
 use policies::*;
 use std::collections::BTreeMap;
@@ -133,6 +134,7 @@ impl Facts<'_> {
             needs: needs.clone(),
             tenant: tenant.clone(),
             labels: labels.clone(),
+            service: self.state.service_health(record),
         }
     }
 
@@ -146,6 +148,7 @@ impl Facts<'_> {
             record: record.clone(),
             line: self.instance_line(name, record, failover),
             because: self.state.selection(name).map(|selection| selection.because),
+            can_release: self.state.can_release(record),
             failovers: its.map(|plan| self.failover_line(plan)).collect(),
             checks: self.checked(|check| match check {
                 Check::Port(_) | Check::Free(_) => false,
@@ -222,7 +225,7 @@ impl Facts<'_> {
 
     /// Everything that is not as it should be.
     pub fn attention(&self) -> Vec<Attention> {
-        let mut found = vec![];
+        let mut found = Vec::from_iter(services::attention(self.state));
         let mut add = |about: String, what: String| {
             found.push(Attention { next: Some(self.next_step(&about)), about, what });
         };
@@ -280,7 +283,7 @@ impl Facts<'_> {
         let reasons = self.view.nodes.get(name).map_or(&[][..], |node| &node.waiting);
         let says_degraded = reasons.iter().any(|why| matches!(why, Waiting::Gray { .. }));
         match (&record.state, &record.verdict) {
-            (NodeState::Quarantined { .. }, _) if record.must_stay_off() => {
+            (NodeState::Quarantined { .. }, _) if services::needs_revoking(self.state, record) => {
                 what.push("quarantined; keep it powered off, its isolation is not proven".to_owned());
             }
             (NodeState::Quarantined { .. }, _) => {
@@ -305,6 +308,7 @@ impl Facts<'_> {
         if let Some(mismatch) = record.mismatch() {
             what.push(format!("hardware differs from the inventory: {mismatch}"));
         }
+        what.extend(services::holder_fault(record));
         what.extend(record.failed_drill().map(|why| format!("drill failed: {why}")));
         let fence = self.view.nodes.get(name).and_then(|node| node.fence.as_ref()?.summary());
         if let Some(fence) = fence.filter(|_| record.maintenance.is_none()) {

@@ -29,6 +29,7 @@ mod inventory;
 mod join;
 mod kept;
 mod members;
+mod moves;
 mod openapi;
 mod operations;
 mod order_state;
@@ -44,6 +45,7 @@ mod providers;
 mod read;
 mod restore;
 mod serve;
+pub mod services;
 mod spares;
 mod tenant;
 mod users;
@@ -66,6 +68,7 @@ pub use inventory::{DifferenceLine, FieldLine, How, INVENTORY_TIME_MAX, Provider
 pub(crate) use join::reply_to_joins;
 pub use kept::Kept;
 pub use members::{NewMember, Transfer};
+pub use moves::Moving;
 pub use openapi::description;
 pub use operations::OperationLine;
 pub use orders::OrderLine;
@@ -75,7 +78,7 @@ pub use problem::{Code, Problem};
 pub use providers::ProviderLine;
 pub use restore::Restoring;
 pub use serve::{Peer, serve};
-pub use spares::SpareLine;
+pub use spares::{HolderState, SpareLine};
 pub(crate) use users::expiring as expiring_users;
 pub use users::{NewUser, Revoking, UserAdded, UserLine, UserRights};
 pub use verify::{Adopting, Comparison};
@@ -201,6 +204,7 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/instances", get(read::instances))
         .route("/v1/instances/{name}", get(read::instance).delete(change::delete_instance))
         .route("/v1/instances/{name}/evacuate", post(change::evacuate))
+        .route("/v1/instances/{name}/move", post(moves::move_instance))
         .route("/v1/instances/{name}/backup", post(change::backup))
         .route("/v1/instances/{name}/restore", post(restore::restore))
         .route("/v1/instances/{name}/approve", post(change::approve))

@@ -74,6 +74,7 @@ use utoipa::OpenApi;
         power::drill,
         power::offer_disk,
         change::evacuate,
+        super::moves::move_instance,
         change::backup,
         super::restore::restore,
         change::delete_node,

@@ -47,6 +47,7 @@ fn value<T: FromStr>(event: &Event, key: &str) -> Option<T> {
 fn ends(order: &Event, event: &Event) -> bool {
     let request = match order.code.as_str() {
         "evacuation_requested" | "restore_requested" => "evacuate",
+        "move_requested" => "move",
         "drain_requested" => "drain",
         "fence_requested" => "fence",
         "released" => "release",
@@ -82,7 +83,9 @@ fn progress_of(facts: Facts<'_>, order: &Event, end: Option<&Event>) -> Option<P
         (code, Some(end)) if plans.is_empty() || code == "released" => {
             Progress::Ended(vec![], end.text.clone())
         }
-        ("evacuation_requested" | "restore_requested" | "drain_requested", _) if name.is_some() => {
+        ("evacuation_requested" | "restore_requested" | "move_requested" | "drain_requested", _)
+            if name.is_some() =>
+        {
             progress::evacuation(index, &instance()?, &plans)
         }
         ("approved", _) => progress::approval(index, detail().as_ref(), &instance()?, &plans),

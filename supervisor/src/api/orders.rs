@@ -15,9 +15,9 @@ use utoipa::ToSchema;
 /// An order that has not begun and can be cancelled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct OrderLine {
-    /// `evacuate`, `drain`, `fence` or `release`.
+    /// `evacuate`, `move`, `drain`, `fence` or `release`.
     pub kind: String,
-    /// The instance to evacuate, or the node.
+    /// The instance to evacuate or move, or the node.
     pub name: String,
     pub by: String,
     pub reason: String,

@@ -2,7 +2,8 @@
 
 use super::answers::{Attention, FailoverLine};
 use super::facts::Facts;
-use policies::{Cover, Coverage, InstanceId, NodeId, NodeState, Verdict, Waiting, Wall};
+use super::services::{self, ServiceCounts};
+use policies::{Cover, Coverage, InstanceId, NodeId, NodeState, ServiceHealth, Verdict, Waiting, Wall};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -22,6 +23,11 @@ pub struct Overview {
     /// The time of this member's latest event; present only if `local` is true.
     #[schema(value_type = Option<u64>)]
     pub last_event_at: Option<Wall>,
+    #[serde(default)]
+    pub services: ServiceCounts,
+    /// What is no fault now, but may spoil a failover.
+    #[serde(default)]
+    pub warnings: Vec<Attention>,
 }
 
 /// Where an instance runs.
@@ -37,6 +43,10 @@ pub struct Placement {
     /// The spare that would take over.
     #[schema(value_type = Option<String>)]
     pub spare: Option<NodeId>,
+    /// As in the list of instances.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    pub service: Option<ServiceHealth>,
 }
 
 /// Warnings for the instances that have only spares that may not start.
@@ -65,8 +75,10 @@ impl Facts<'_> {
                 }
                 None => (None, down),
             };
-            let list = if gap.is_some() { &mut placements } else { &mut protected };
-            list.push(Placement { instance: name.clone(), node, verdict, spare });
+            let is_well = gap.is_none() && services::outage(self.state, record).is_none();
+            let list = if is_well { &mut protected } else { &mut placements };
+            let service = self.state.service_health(record);
+            list.push(Placement { instance: name.clone(), node, verdict, spare, service });
             unprotected.extend(gap.map(|(what, next)| Attention {
                 about: format!("instance/{name}"),
                 what,
@@ -76,7 +88,14 @@ impl Facts<'_> {
         let placements = placements.into_iter().chain(protected).take(PLACEMENTS_MAX).collect();
         let finished =
             self.failovers().into_iter().filter(|it| it.phase.is_over()).take(FINISHED_MAX).collect();
-        Overview { unprotected, placements, finished, last_event_at }
+        let warnings = services::warnings(self.state).map(|(name, what)| Attention {
+            about: format!("instance/{name}"),
+            what,
+            next: None,
+        });
+        let warnings = coverage.and_then(services::untold).into_iter().chain(warnings).collect();
+        let services = ServiceCounts::of(self.state);
+        Overview { unprotected, placements, finished, last_event_at, services, warnings }
     }
 
     fn cover_step(&self, why: &Waiting, node: &NodeId) -> String {
@@ -97,7 +116,7 @@ impl Facts<'_> {
             name.parse::<NodeId>().ok().filter(|_| kind == "node").and_then(|id| self.state.nodes.get(&id));
         let release = format!("hactl node release {name} --reason TEXT");
         match node {
-            Some(node) if node.must_stay_off() => {
+            Some(node) if services::needs_revoking(self.state, node) => {
                 format!("revoke its storage and network access, then: {release}")
             }
             Some(node) if matches!(node.state, NodeState::Quarantined { .. }) => {
@@ -105,6 +124,9 @@ impl Facts<'_> {
             }
             Some(node) if node.maintenance.is_some() => {
                 format!("when the work is done: hactl node maintenance off {name}")
+            }
+            Some(node) if services::holder_fault(node).is_some() => {
+                format!("on {name}, see `journalctl -u ha-agent-hold`")
             }
             None if kind == "member" => format!("check ha-supervisord and the network on {name}"),
             Some(_) | None => format!("hactl explain {about}"),

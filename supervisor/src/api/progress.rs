@@ -7,7 +7,7 @@ use super::answers::{FailoverDetail, InstanceDetail, NodeDetail};
 use super::explain::outcome_text;
 use crate::time;
 use Progress::{Done, Ended, UnderWay};
-use policies::{DrillResult, LogIndex, NodeState, Phase, Waiting};
+use policies::{Condition, DrillResult, LogIndex, Milestone, NodeState, Phase, Plan, Waiting, Wall};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
@@ -19,7 +19,7 @@ pub enum Progress {
     Ended(Vec<String>, String),
 }
 
-/// Of `instance evacuate`, committed as `order`. `plans`: the instance's failovers after that, oldest first.
+/// Of `instance evacuate` and `instance move`, committed as `order`. `plans`: the instance's failovers after that, oldest first.
 pub fn evacuation(order: LogIndex, detail: &InstanceDetail, plans: &[FailoverDetail]) -> Progress {
     let name = &detail.record.instance.name;
     match (moved(order, detail, plans), &detail.record.evacuate) {
@@ -57,12 +57,12 @@ fn moved(order: LogIndex, detail: &InstanceDetail, plans: &[FailoverDetail]) -> 
     let name = &detail.record.instance.name;
     let (last, lines) = told(order, plans)?;
     Some(match last.plan.phase {
-        Phase::Done => {
-            // By the plan, for the plan may be newer than the record.
-            let spare = last.plan.decision.spare.as_ref();
-            Done(with(lines, spare.map(|spare| format!("{name} runs on {spare}"))))
+        Phase::Done => checked(&last.plan, detail, lines),
+        Phase::Failed => {
+            let why = last.plan.service_start().and_then(policies::Intent::trouble);
+            let why = why.map(|why| format!(": {why}")).unwrap_or_default();
+            Ended(lines, format!("{name} has moved, but its service does not start{why}; see `hactl status`"))
         }
-        Phase::Failed => Ended(lines, format!("{name} has moved, but its service does not start")),
         Phase::Cancelled => Ended(lines, format!("failover {} was cancelled", last.plan.id)),
         Phase::Reserved
         | Phase::Stopping
@@ -73,11 +73,56 @@ fn moved(order: LogIndex, detail: &InstanceDetail, plans: &[FailoverDetail]) -> 
     })
 }
 
+/// A failover is done when the units are started, but the order only when the service answers.
+fn checked(plan: &Plan, detail: &InstanceDetail, lines: Vec<String>) -> Progress {
+    let (record, name) = (&detail.record, &detail.record.instance.name);
+    let has_passed = plan.service_start().is_none() || plan.reached() == Some(Milestone::CheckPassed);
+    let Some(check) = record.instance.check.as_ref().filter(|_| !has_passed) else {
+        // By the plan, for the plan may be newer than the record.
+        let spare = plan.decision.spare.as_ref();
+        return Done(with(lines, spare.map(|spare| format!("{name} runs on {spare}"))));
+    };
+    match detail.line.service.as_ref().filter(|_| record.epoch == plan.epoch) {
+        _ if record.epoch > plan.epoch => {
+            Ended(lines, format!("{name} was moved again before its check passed; see `hactl failover list`"))
+        }
+        Some(health) if health.condition == Condition::Failed => {
+            Ended(lines, format!("{name} has moved, but its service has {health}; see `hactl status`"))
+        }
+        health => {
+            let trouble = health.and_then(|it| it.trouble.as_ref()).map(|why| format!(": {why}"));
+            let line = format!("waiting for the check of {name} ({check}){}", trouble.unwrap_or_default());
+            UnderWay(with(lines, [line]))
+        }
+    }
+}
+
+/// The phases and milestones that a failover has reached, oldest first.
+pub fn timeline(plan: &Plan) -> Vec<(Wall, String)> {
+    let phase = |(phase, at): &(Phase, Wall)| match phase {
+        // Volumes and ports are taken away, but the node stays on.
+        Phase::Fencing if plan.is_released() => (*at, "isolating".to_owned()),
+        phase => (*at, phase.to_string()),
+    };
+    let ends = plan.entered.iter().filter(|(phase, _)| phase.is_over());
+    let mut all = Vec::from_iter(plan.entered.iter().filter(|(phase, _)| !phase.is_over()).map(phase));
+    all.extend(plan.milestones.iter().map(|(milestone, at)| (*at, milestone.to_string())));
+    // Only the check can pass after the end.
+    let is_later =
+        |end: Wall| plan.milestones.last().is_some_and(|it| it.0 == Milestone::CheckPassed && it.1 > end);
+    for end in ends {
+        all.insert(all.len() - usize::from(is_later(end.1)), phase(end));
+    }
+    all
+}
+
 /// Of `fence`, committed as `order`. `plans`: the failovers away from the node after that, oldest first. Done as soon as
 /// the node is proven to touch nothing; an instance moves on without it.
 pub fn fence(order: LogIndex, detail: &NodeDetail, plans: &[FailoverDetail]) -> Progress {
     let name = &detail.record.node.name;
-    let Some((last, lines)) = told(order, plans) else {
+    // A clean move leaves the node on, and the order pending.
+    let plans = Vec::from_iter(plans.iter().filter(|it| !it.plan.is_released()).cloned());
+    let Some((last, lines)) = told(order, &plans) else {
         return match &detail.record.fence_order {
             Some(_) => UnderWay(waits(name.as_str(), &reasons(detail))),
             None => Ended(vec![], format!("the request to fence {name} was withdrawn")),
@@ -188,9 +233,9 @@ fn steps(detail: &FailoverDetail) -> Vec<String> {
     };
     let mut lines = vec![format!("failover {id}: {what}")];
     lines.extend(
-        plan.entered
+        timeline(plan)
             .iter()
-            .map(|(phase, at)| format!("failover {id}: {phase} (after {})", time::length(at.since(plan.at)))),
+            .map(|(at, stage)| format!("failover {id}: {stage} (after {})", time::length(at.since(plan.at)))),
     );
     lines
 }

@@ -14,6 +14,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
+/// How a spare with a holder would take over a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HolderState {
+    /// It is running, and needs no boot.
+    Warm,
+    /// It is not heard, and is powered on first.
+    Cold,
+    /// Its holder has stopped reporting, so it takes none.
+    Silent,
+}
+
 /// A spare in a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SpareLine {
@@ -53,6 +65,9 @@ pub struct SpareLine {
     pub fits: u64,
     /// Why it does not fit the other instances.
     pub misses: Vec<String>,
+    /// Absent if no holder has reported from it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holder: Option<HolderState>,
 }
 
 /// Lists spares.
@@ -75,7 +90,14 @@ impl Facts<'_> {
         let line = |(name, record): (&NodeId, &NodeRecord)| {
             let SpareUse { covers, fits, misses } = uses.get(name).cloned().unwrap_or_default();
             let capabilities = record.capabilities();
+            let is_heard = self.view.nodes.get(name).is_some_and(|node| node.heard().is_some());
+            let holder = record.holder.as_ref().map(|holder| match (holder.is_silent, is_heard) {
+                (true, _) => HolderState::Silent,
+                (false, true) => HolderState::Warm,
+                (false, false) => HolderState::Cold,
+            });
             SpareLine {
+                holder,
                 name: name.clone(),
                 power: self.power_of(name),
                 waits_hot: self.view.nodes.get(name).is_some_and(NodeView::waits_hot),

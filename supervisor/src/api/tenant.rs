@@ -73,6 +73,7 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("GET", "/v1/instances/{name}", Own),
     ("DELETE", "/v1/instances/{name}", Closed),
     ("POST", "/v1/instances/{name}/evacuate", Own),
+    ("POST", "/v1/instances/{name}/move", Closed),
     ("POST", "/v1/instances/{name}/approve", Own),
     ("POST", "/v1/instances/{name}/backup", Own),
     ("POST", "/v1/instances/{name}/restore", Own),
@@ -244,6 +245,11 @@ pub(super) fn part(state: &ClusterState, view: &View, tenant: &TenantId) -> (Clu
     }
     for record in own.nodes.values_mut() {
         record.withheld = record.withheld.take().map(without_others);
+        record.leftovers = None;
+        if let Some(holder) = &mut record.holder {
+            holder.status.prepared.clear();
+            holder.status.holding.take_if(|it| !own.instances.contains_key(&it.instance));
+        }
         // The node may have been another's before. The order that has paused it is about this instance, whoever gave it.
         let pause = record.maintenance.as_ref().filter(|order| order.pause.is_some());
         let is_same = |order: &Order| pause.is_some_and(|it| it.by == order.by && it.reason == order.reason);
@@ -508,6 +514,19 @@ mod tests {
         let (nobody, nobody_view) = part(&state, &view, &name("nobody"));
         assert!(nobody.instances.is_empty() && nobody.nodes.is_empty() && nobody.plans.is_empty());
         assert!(nobody.policies.is_empty() && nobody_view.nodes.is_empty() && nobody_view.checks.is_empty());
+    }
+
+    #[test]
+    fn a_tenant_s_node_names_no_other_instance_that_its_holder_knows() {
+        let (mut state, view) = two_tenants();
+        let mut status = crate::story::holding(policies::ServiceState::Running, None, policies::Epoch(1));
+        status.prepared.insert(name("payroll"), policies::Prepared::default());
+        let volumes = status.holding.as_ref().unwrap().volumes.clone();
+        let node = state.nodes.get_mut(&name("n1")).unwrap();
+        node.holder = Some(Box::new(policies::HolderRecord { status, since: Wall(1), is_silent: false }));
+        node.leftovers = Some(Box::new(policies::Leftovers { volumes, ..Default::default() }));
+        let own = serde_json::to_string(&part(&state, &view, &name("shop")).0).unwrap();
+        assert!(own.contains("holder") && !own.contains("payroll") && !own.contains("orders"), "{own}");
     }
 
     #[test]

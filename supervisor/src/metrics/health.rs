@@ -63,6 +63,14 @@ pub(super) fn describe(r: &Registry, scene: Scene<'_>) -> Result<(), MetricsErro
     for (name, record) in &state.instances {
         placed.with_label_values(&[name.as_str(), record.node.as_str(), record.policy.as_str()]).set(1);
     }
+    let help = "1 for the current condition of each instance's service; absent if nothing watches it.";
+    let services = gauges(r, "ha_service_condition", help, &["name", "node", "condition"])?;
+    for (name, record) in &state.instances {
+        if let Some(health) = state.service_health(record) {
+            let condition = health.condition.to_string();
+            services.with_label_values(&[name.as_str(), record.node.as_str(), &condition]).set(1);
+        }
+    }
     let help = "When the last failover from the node began; `trigger` is `failure` or `operator`.";
     let began = gauges(r, "ha_failover_start_timestamp_seconds", help, &["node", "trigger"])?;
     for plan in state.plans.values() {

@@ -127,6 +127,8 @@ pub(super) fn everything() -> String {
     let (role, credential) = (crate::auth::Role::Reader, crate::auth::credential_of(""));
     let user = policies::access::User { role, project: None, credential, by, at: Wall(0), until };
     std::sync::Arc::make_mut(&mut state.access).users.insert("anna".parse().unwrap(), user);
+    let held = crate::story::held().state.instances;
+    state.instances.extend(held.iter().map(|(name, record)| (name.clone(), record.clone())));
     state.plans.values_mut().for_each(|plan| plan.phase = Phase::Done);
     text(&metrics, &state)
 }
@@ -134,8 +136,12 @@ pub(super) fn everything() -> String {
 #[test]
 fn members_agents_placements_and_failovers_are_shown() {
     let metrics = Metrics::new("demo", MemberId(1)).unwrap();
-    let text = text(&metrics, &calm().state) + &text(&metrics, &mid_failover().state);
+    let text = text(&metrics, &calm().state)
+        + &text(&metrics, &mid_failover().state)
+        + &text(&metrics, &crate::story::held().state);
     for line in [
+        r#"ha_service_condition{condition="running",name="orders",node="n1"} 1"#,
+        r#"ha_failover_total{result="failed"} 0"#,
         r#"ha_member_up{member="2"} 1"#,
         r#"ha_member_up{member="3"} 0"#,
         r#"ha_agent_silent{node="n1"} 1"#,

@@ -14,7 +14,7 @@ impl Metrics {
             (&self.detections, variants(Verdict::deserialize(StrDeserializer::new("")))),
             (&self.guard_blocks, variants(Waiting::deserialize(StrDeserializer::new("")))),
             (&self.decisions, &["failover", "fence", "replacement", "withheld"]),
-            (&self.failovers, &["done", "replaced", "cancelled", "stuck"]),
+            (&self.failovers, &["done", "replaced", "cancelled", "failed", "stuck"]),
         ] {
             for label in labels {
                 counter.with_label_values(&[label]);

@@ -2,7 +2,7 @@
 
 use super::{Notice, Status};
 use crate::time::length;
-use policies::{ClusterState, Phase, Plan, PlanId, Wall};
+use policies::{ClusterState, Milestone, Phase, Plan, PlanId, Wall};
 use std::collections::BTreeMap;
 
 /// How many phases of each failover have been reported.
@@ -53,11 +53,25 @@ impl Entered {
 
 fn sentence(plan: &Plan, phase: Phase, at: Wall) -> String {
     let (from, cause, took) = (&plan.decision.from, &plan.decision.cause, length(at.since(plan.at)));
+    let awaits_check = plan.service_start().is_some() && plan.reached() < Some(Milestone::CheckPassed);
     match (phase, plan.decision.instance.as_ref().zip(plan.decision.spare.as_ref())) {
         (Phase::Reserved, Some((instance, spare))) => {
             format!("{instance} will move from {from} to {spare} ({cause})")
         }
         (Phase::Reserved, None) => format!("{from} will be fenced ({cause})"),
+        (Phase::Stopping, Some((instance, _))) if plan.service_stop().is_some() => {
+            format!("stopping {instance} on {from}")
+        }
+        (Phase::Fencing, _) if plan.is_released() => format!("taking volumes and ports from {from}"),
+        (Phase::Moving, Some((instance, spare))) if plan.is_released() => {
+            format!("{from} has released {instance} after {took}; moving it to {spare}")
+        }
+        (Phase::Done, Some((instance, spare))) if awaits_check => {
+            format!("{instance} is started on {spare} after {took}; its check has not passed yet")
+        }
+        (Phase::Failed, Some((instance, spare))) => {
+            format!("{instance} does not start on {spare}; run `hactl explain instance/{instance}`")
+        }
         (Phase::Stopping, _) => format!("shutting down {from}"),
         (Phase::Fencing, _) => format!("fencing {from}"),
         (Phase::Moving, Some((instance, spare))) => {
@@ -67,7 +81,7 @@ fn sentence(plan: &Plan, phase: Phase, at: Wall) -> String {
         (Phase::Done, Some((instance, spare))) => format!("{instance} runs on {spare} after {took}"),
         (Phase::Moving | Phase::Starting | Phase::Done, None) => format!("{from} is fenced after {took}"),
         (Phase::Replaced, _) => format!("abandoned after {took}; another failover takes over"),
-        (Phase::Failed, _) => format!("the service does not start on the spare, after {took}"),
+        (Phase::Failed, None) => format!("the service does not start on the spare, after {took}"),
         (Phase::Cancelled, _) => format!("cancelled; {from} was not fenced"),
     }
 }
@@ -75,6 +89,16 @@ fn sentence(plan: &Plan, phase: Phase, at: Wall) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_clean_move_is_no_fence_and_does_not_run_before_its_check() {
+        let mut story = crate::story::moved();
+        story.finish_move();
+        let told =
+            Vec::from_iter(Phases::default().news(&story.state).into_iter().map(|it| it.text)).join("\n");
+        assert!(told.contains("stopping orders on n1") && told.ends_with("has not passed yet"), "{told}");
+        assert!(["fenc", "shut", "runs on"].iter().all(|word| !told.contains(word)), "{told}");
+    }
 
     #[test]
     fn each_phase_is_reported_once_and_not_again_after_a_restart() {

@@ -5,7 +5,7 @@ use crate::api::answers::Attention;
 use crate::expiry::Validity;
 use crate::metrics::health::{expected_agents, is_silent, is_up};
 use crate::metrics::word;
-use policies::{ClusterState, InstanceId, MemberId, Millis, Mono, NodeState, Now, View, Wall};
+use policies::{ClusterState, Condition, InstanceId, MemberId, Millis, Mono, NodeState, Now, View, Wall};
 use std::collections::BTreeMap;
 
 /// An alert's name and its `for`. A test compares both with docs/alerts.yml.
@@ -24,6 +24,8 @@ const UNFENCEABLE: Rule = ("HaNodeUnfenceable", Millis::secs(300));
 const AT_RISK: Rule = ("HaFencingAtRisk", Millis::secs(900));
 const AGENT_SILENT: Rule = ("HaAgentSilent", Millis::secs(120));
 const UNCOVERED: Rule = ("HaInstanceUncovered", Millis::secs(300));
+const SERVICE_FAILED: Rule = ("HaServiceFailed", Millis::secs(30));
+const SERVICE_UNKNOWN: Rule = ("HaServiceUnknown", Millis::secs(120));
 
 /// By rule and subject: "what is wrong; what to do".
 type Found = BTreeMap<(Rule, String), String>;
@@ -91,6 +93,22 @@ pub(super) fn of_cluster(
             format!("instance/{name}"),
             format!("{name} would not survive the loss of its node; run `hactl coverage`"),
         );
+    }
+    for (name, record) in &state.instances {
+        let is_watched = state.nodes.get(&record.node).is_some_and(|it| it.maintenance.is_none());
+        let Some((_, health)) = crate::api::services::outage(state, record).filter(|_| is_watched) else {
+            continue;
+        };
+        let (rule, what) = match health.condition {
+            Condition::Failed => (SERVICE_FAILED, "has failed"),
+            Condition::Unknown => (SERVICE_UNKNOWN, "is not reported by its holder"),
+            Condition::Starting | Condition::Running | Condition::Restarting | Condition::Stopping => {
+                continue;
+            }
+        };
+        let text =
+            format!("the service of {name} on {} {what}; run `hactl explain instance/{name}`", record.node);
+        add(rule, format!("instance/{name}"), text);
     }
     let mut node = |rule, name, what: &str, verb| {
         add(rule, format!("node/{name}"), format!("{name} {what}; run `hactl {verb} {name}`"));
@@ -212,6 +230,23 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_or_unknown_service_is_reported_except_in_maintenance() {
+        let mut story = crate::story::held();
+        let found = |story: &crate::story::Story| {
+            let found = of_cluster(&story.state, &story.view, &[], &[]);
+            Vec::from_iter(found.into_keys().map(|((rule, _), about)| format!("{rule} {about}")))
+        };
+        assert_eq!(found(&story), [""; 0]);
+        story.service(9, "n1", policies::ServiceState::Failed { why: "exit status 1".into() });
+        assert_eq!(found(&story), ["HaServiceFailed instance/orders"]);
+        story.leads(10, policies::Step::HolderSilent { node: name("n1") });
+        assert_eq!(found(&story), ["HaServiceUnknown instance/orders"]);
+        let maintain = Command::Maintain { node: name("n1"), reason: Some("upgrade".into()), until: None };
+        story.then(11, "admin", maintain);
+        assert_eq!(found(&story), [""; 0]);
+    }
+
+    #[test]
     fn names_and_delays_are_those_of_the_alert_rules() {
         let rules = include_str!("../../../docs/alerts.yml");
         for (name, lasting) in [
@@ -228,6 +263,8 @@ mod tests {
             AT_RISK,
             AGENT_SILENT,
             UNCOVERED,
+            SERVICE_FAILED,
+            SERVICE_UNKNOWN,
         ] {
             let rule = rules.split("- alert: ").find(|rule| rule.lines().next() == Some(name)).expect(name);
             let delay = rule.lines().find_map(|line| line.trim().strip_prefix("for: ")).unwrap_or("0s");

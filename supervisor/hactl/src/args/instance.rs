@@ -1,6 +1,6 @@
 //! The verbs about instances.
 
-use super::{Force, NodeConsole, PowerOn, PowerOrder, Wait, Watch, Yes};
+use super::{Force, NodeConsole, PowerOn, PowerOrder, Wait, Watch, Writing, Yes};
 use clap::{Args, Subcommand};
 use std::time::Duration;
 
@@ -17,6 +17,27 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         watch: Watch,
     },
+    /// Describe a service; its node starts it.
+    ///
+    /// The node mounts the volumes, adds the addresses and starts the units. After a failure, a spare does. Both must have joined
+    /// with --allow-unit and --allow-path for them.
+    #[command(
+        after_help = "Example:\n  hactl instance add web --node node-1 --address 192.0.2.50/24 --unit nginx.service\n  hactl instance add orders --node node-2 --volume nas/orders --mount orders:/srv/orders --unit postgresql@15-main.service --check tcp:5432"
+    )]
+    Add(Box<InstanceAdd>),
+    /// Change single keys of an instance.
+    #[command(
+        after_help = "Example:\n  hactl instance set web units=php-fpm.service,nginx.service check=tcp:443\n  hactl instance set web addresses.1.gateway=192.0.2.1 labels.old- --dry-run"
+    )]
+    Set(InstanceSet),
+    /// Stop an instance cleanly and start it on a spare.
+    ///
+    /// An instance with addresses, mounts or units is stopped, and its node becomes a spare; the node is fenced only if that
+    /// fails. With any other instance the node is shut down and fenced, which you must confirm.
+    #[command(
+        after_help = "Example:\n  hactl instance move orders --reason 'kernel update' --wait\n  hactl instance move orders --to node-2 --reason rehearsal"
+    )]
+    Move(InstanceMove),
     /// Fence an instance's node, even if healthy, and move to a spare.
     #[command(
         after_help = "Example:\n  hactl instance evacuate web --reason 'fan failing in node-3'\n  hactl instance evacuate web --reason drill --yes web --wait=5m || page-somebody"
@@ -114,10 +135,10 @@ pub(crate) enum InstanceVerb {
     /// Show an instance's serial console, or attach to it.
     #[command(after_help = "Example:\n  hactl instance console web --once\n  hactl instance console web -i")]
     Console(NodeConsole),
-    /// Stop protecting an instance.
+    /// Delete an instance; a service that the cluster started is stopped.
     ///
-    /// It keeps running with its volumes and ports, and its node stays cordoned until `node uncordon`. To stop it too, first
-    /// cordon its spares and fence its node.
+    /// An instance without addresses, mounts or units keeps running with its volumes and ports; to stop it too, first cordon its
+    /// spares and fence its node. The node stays cordoned until `node uncordon`.
     #[command(
         after_help = "Example:\n  hactl instance delete web --reason 'moved to the cloud'\n  hactl instance delete web --reason 'moved to the cloud' --yes web"
     )]
@@ -132,6 +153,66 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         force: Force,
     },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InstanceAdd {
+    /// Instance name.
+    pub(crate) name: policies::InstanceId,
+    /// The node that runs it first.
+    #[arg(long)]
+    pub(crate) node: policies::NodeId,
+    /// A volume; may be repeated.
+    #[arg(long, value_name = "PROVIDER/VOLUME")]
+    pub(crate) volume: Vec<String>,
+    /// Where a volume is mounted; may be repeated. Append ,type=TYPE ,partition=N or ,options=A,B if needed.
+    #[arg(long, value_name = "VOLUME:PATH")]
+    pub(crate) mount: Vec<String>,
+    /// An address that moves with it; may be repeated. Append ,link=NAME ,vlan=N or ,gateway=IP if needed.
+    #[arg(long, value_name = "CIDR")]
+    pub(crate) address: Vec<String>,
+    /// A systemd unit, with its suffix; may be repeated.
+    #[arg(long)]
+    pub(crate) unit: Vec<String>,
+    /// How to tell that it answers: a port, a URL, or a one-shot unit.
+    #[arg(long, value_name = "tcp:PORT|URL|UNIT")]
+    pub(crate) check: Option<String>,
+    /// Its policy (default: the one that applies to it).
+    #[arg(long)]
+    pub(crate) policy: Option<String>,
+    /// A label; may be repeated.
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub(crate) label: Vec<String>,
+    #[command(flatten)]
+    pub(crate) writing: Writing,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InstanceSet {
+    /// Instance name.
+    pub(crate) name: String,
+    /// KEY=VALUE sets a key of the instance's document, KEY- removes it. Lists count from 1. `volumes`, `mounts`, `addresses`,
+    /// `units` and `check` also take what `instance add` takes, with commas between items.
+    #[arg(required = true, value_name = "KEY=VALUE")]
+    pub(crate) changes: Vec<String>,
+    #[command(flatten)]
+    pub(crate) writing: Writing,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct InstanceMove {
+    /// Instance name.
+    pub(crate) name: String,
+    /// The spare (default: the one that a failover would take).
+    #[arg(long, value_name = "NODE")]
+    pub(crate) to: Option<policies::NodeId>,
+    /// Reason, recorded in the event log.
+    #[arg(long)]
+    pub(crate) reason: String,
+    #[command(flatten)]
+    pub(crate) yes: Yes,
+    #[command(flatten)]
+    pub(crate) wait: Wait,
 }
 
 #[derive(Debug, Args)]

@@ -5,7 +5,7 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum OrderVerb {
-    /// List evacuations, drains, fences and releases that have not begun.
+    /// List evacuations, moves, drains, fences and releases that have not begun.
     #[command(after_help = "Example:\n  hactl order list")]
     List(Watch),
     /// Cancel an order that has not begun.
@@ -14,9 +14,9 @@ pub(crate) enum OrderVerb {
     )]
     Cancel {
         /// What was ordered.
-        #[arg(value_parser = ["evacuate", "drain", "fence", "release"])]
+        #[arg(value_parser = ["evacuate", "move", "drain", "fence", "release"])]
         kind: String,
-        /// The instance to be evacuated, or the node.
+        /// The instance to be evacuated or moved, or the node.
         name: String,
         /// Reason, recorded in the event log.
         #[arg(long)]

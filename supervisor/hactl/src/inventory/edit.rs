@@ -1,14 +1,18 @@
-//! Sets and removes single keys of a node. Errors name keys and never a secret, even one under a mistyped key.
+//! Sets and removes single keys of a node or an instance. Errors name keys and never a secret, even one under a mistyped key.
 
 use super::formats::explained;
-use policies::{FenceDevice, Node};
+use super::parts;
+use policies::{FenceDevice, Instance, Node};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// Tables whose keys are the operator's own, and may hold dots.
-const FREE_TABLES: [&str; 4] = ["labels", "domains", "parameters", "secrets"];
-const TABLE_LISTS: [&str; 6] = ["fencing", "devices", "ports", "disks", "nics", "gpus"];
-const TEXT_LISTS: [&str; 2] = ["boot_macs", "traits"];
-const NUMBERS: [&str; 3] = ["cipher_suite", "cpus", "count"];
+const FREE_TABLES: [&str; 6] = ["labels", "domains", "parameters", "secrets", "links", "needs"];
+const TABLE_LISTS: [&str; 10] =
+    ["fencing", "devices", "ports", "disks", "nics", "gpus", "volumes", "networks", "mounts", "addresses"];
+const TEXT_LISTS: [&str; 3] = ["boot_macs", "traits", "units"];
+const NUMBERS: [&str; 6] = ["cipher_suite", "cpus", "count", "member", "vlan", "partition"];
 const BOOLEANS: [&str; 2] = ["console", "bmc_watchdog"];
 /// The longest key is `fencing.1.devices.1.secrets.NAME`.
 const STEPS_MAX: usize = 6;
@@ -55,18 +59,37 @@ pub(super) fn parse(arguments: &[String]) -> Result<Vec<Edit>, String> {
 }
 
 pub(super) fn edited(node: &Node, edits: &[Edit]) -> Result<Node, String> {
-    let mut document = serde_json::to_value(node).map_err(|error| error.to_string())?;
+    if edits.iter().any(|edit| edit.key == "name") {
+        return Err("a node cannot be renamed; add a new one and delete this one".to_owned());
+    }
+    changed(node, &format!("node/{}", node.name), edits, |key| full_key(node, key))
+}
+
+pub(super) fn edited_instance(instance: &Instance, edits: &[Edit]) -> Result<Instance, String> {
+    if edits.iter().any(|edit| edit.key == "name") {
+        return Err("an instance cannot be renamed; delete it and add a new one".to_owned());
+    }
+    if edits.iter().any(|edit| edit.key == "node") {
+        return Err("its node is not set by hand; use `hactl instance move --to NODE`".to_owned());
+    }
+    changed(instance, &format!("instance/{}", instance.name), edits, str::to_owned)
+}
+
+fn changed<T: Serialize + DeserializeOwned>(
+    object: &T,
+    name: &str,
+    edits: &[Edit],
+    full_key: impl Fn(&str) -> String,
+) -> Result<T, String> {
+    let mut document = serde_json::to_value(object).map_err(|error| error.to_string())?;
     for Edit { key, value } in edits {
-        if key == "name" {
-            return Err("a node cannot be renamed; add a new one and delete this one".to_owned());
-        }
-        let path = full_key(node, key);
+        let path = full_key(key);
         let steps = steps(&path);
         let slot = slot(&mut document, &steps).map_err(|why| format!("{key}: {why}"))?;
         *slot = match value {
             Some(text) => typed(&steps, text).map_err(|why| format!("{key}: {why}"))?,
             None if slot.is_null() => {
-                return Err(format!("{key} is not set; `hactl export node/{}` shows its keys", node.name));
+                return Err(format!("{key} is not set; `hactl export {name}` shows its keys"));
             }
             None => Value::Null,
         };
@@ -144,11 +167,17 @@ fn slot<'a>(mut value: &'a mut Value, steps: &[&str]) -> Result<&'a mut Value, S
 }
 
 /// The key decides the type, so that a rack called `12` or a serial number with leading zeros stays text.
-fn typed(steps: &[&str], text: &str) -> Result<Value, &'static str> {
+fn typed(steps: &[&str], text: &str) -> Result<Value, String> {
     Ok(match steps {
+        ["volumes"] => json!(parts::volumes(text)?),
+        ["mounts"] => json!(parts::mounts(text)?),
+        ["addresses"] => json!(parts::addresses(text)?),
+        ["units"] => parts::words(text).collect(),
+        ["check"] => json!(parts::check(text)?),
+        ["check", _] => return Err("write check=tcp:PORT, check=URL or check=UNIT".to_owned()),
         [.., table, _] if FREE_TABLES.contains(table) => text.into(),
         [.., key] if FREE_TABLES.contains(key) || TABLE_LISTS.contains(key) => {
-            return Err("set its keys one by one, like domains.rack=r1 or ports.1.port=sw1/3");
+            return Err("set its keys one by one, like domains.rack=r1 or ports.1.port=sw1/3".to_owned());
         }
         [.., key] if NUMBERS.contains(key) => text.parse::<u32>().map_err(|_| "write a whole number")?.into(),
         [.., key] if BOOLEANS.contains(key) => {
@@ -192,6 +221,8 @@ mod tests {
             ("labels.count=1 labels.k8s.io/a=b=c", "labels", r#"{"count":"1","k8s.io/a":"b=c"}"#),
             ("bmc.cipher_suite=3 bmc.console=true", "fencing.1.bmc.cipher_suite", "3"),
             ("boot_macs=02:00:00:00:00:01,02:00:00:00:00:02", "boot_macs.2", "02:00:00:00:00:02"),
+            ("member=1 links.lan=bond0", "member", "1"),
+            ("links.lan.7=bond0", "links", r#"{"lan.7":"bond0"}"#),
             ("ports.1.provider=sw ports.1.port=3", "ports.1.port", "3"),
             ("fencing.1- fencing.2-", "fencing.1.password", "c"),
         ] {

@@ -1,8 +1,12 @@
-//! The verbs that read and change the inventory: `apply`, `export`, `import` and `node set`.
+//! The verbs that read and change the inventory: `apply`, `export`, `import`, `node set`, and `instance add` and `set`.
 
 mod edit;
 mod formats;
 mod import;
+mod instance;
+mod parts;
+
+pub(crate) use parts::allow_options;
 
 use crate::args::{Export, NodeSet, Writing};
 use crate::render;
@@ -48,7 +52,7 @@ impl Session {
         self.amend(Amending { before, documents: Documents { nodes, ..Documents::default() } }, writing).await
     }
 
-    async fn exported(&self, only: &str, sealed: bool) -> Result<Documents, Failure> {
+    pub(crate) async fn exported(&self, only: &str, sealed: bool) -> Result<Documents, Failure> {
         let path = format!("/v1/export?only={}&sealed={sealed}", segment(only));
         self.client.get(&path).await.map_err(with_upgrade_hint)
     }

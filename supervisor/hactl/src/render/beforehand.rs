@@ -2,11 +2,16 @@
 
 use super::{Screen, Tone, counted};
 use policies::{
-    Changed, Checked, Concession, Cover, Coverage, Fate, InstanceId, Loss, LossTold, NodeId, PolicyId,
-    Preview, Unable, given_up,
+    After, Changed, Checked, Concession, Cover, Coverage, Fate, InstanceId, Loss, LossTold, NodeId, PolicyId,
+    Preview, Unable, first_of, given_up,
 };
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use supervisor::api::answers::{Attention, InstanceLine, PolicyDetail};
+use supervisor::api::services::untold;
+
+/// Instances that one note names; `hactl coverage` lists all.
+const NAMED_MAX: usize = 5;
 
 /// `hactl policy plan`: what a change would change now.
 pub(crate) fn policy_plan(name: &PolicyId, preview: &Preview, screen: &Screen) -> String {
@@ -52,6 +57,32 @@ pub(crate) fn policy_lint(unable: &[Unable], screen: &Screen) -> String {
         return "No problems found.\n".to_owned();
     }
     unable.iter().map(|it| format!("{}\n", screen.tint(Tone::Careful, &it.to_string()))).collect()
+}
+
+/// One line for all instances whose spare would not be told what to become.
+pub(crate) fn untold_warning(coverage: &Coverage) -> Option<String> {
+    let Attention { about, what, next } = untold(coverage)?;
+    Some(format!("warning: {about}: {what}. Next: {}", next.unwrap_or_default()))
+}
+
+/// One line for each policy whose `fencing.isolation_alone` cannot apply to some of its instances.
+pub(crate) fn isolation_notes(
+    coverage: &Coverage,
+    policies: &[PolicyDetail],
+    instances: &[InstanceLine],
+) -> Vec<String> {
+    let note = |policy: &PolicyDetail| {
+        let needy = instances
+            .iter()
+            .filter(|it| it.policy == policy.name && coverage.needs_power_off.contains_key(&it.name));
+        let names = first_of(needy.map(|it| it.name.to_string()), NAMED_MAX).join(", ");
+        (!names.is_empty()).then(|| format!(
+            "note: fencing.isolation_alone of policy {} does not apply to {names}: only power seen off takes away shared volumes \
+             and addresses. See `hactl coverage`",
+            policy.name
+        ))
+    };
+    policies.iter().filter(|it| it.policy.fencing.isolation_alone != After::Never).filter_map(note).collect()
 }
 
 fn both<K: Display, T>(changed: &BTreeMap<K, Changed<T>>, told: impl Fn(&T) -> String) -> Vec<String> {
@@ -101,6 +132,14 @@ pub(crate) fn coverage(coverage: &Coverage, screen: &Screen) -> String {
             |(domain, loss): (&String, &Loss)| vec![domain.clone(), loss_told(&LossTold::of(loss), screen)];
         let losses = coverage.losses.iter().map(row).collect();
         text.push_str(&format!("\n{}", screen.table(&["LOSS OF", "COVERED"], losses, "")));
+    }
+    text.extend(untold_warning(coverage).map(|line| format!("\n{}\n", screen.tint(Tone::Careful, &line))));
+    if !coverage.needs_power_off.is_empty() {
+        let title = "These fail over only once their node is seen off, because nothing else takes away";
+        text.push_str(&format!("\n{}\n", screen.tint(Tone::Strong, title)));
+        for (name, parts) in &coverage.needs_power_off {
+            text.push_str(&format!("  {name}: {}\n", parts.join(", ")));
+        }
     }
     if !coverage.last_resorts.is_empty() {
         text.push_str(&format!(

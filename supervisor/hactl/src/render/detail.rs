@@ -5,14 +5,15 @@ use super::{Screen, Tone, counted, failovers, or_dash};
 use crate::archive::BundleContents;
 use crate::context::ContextDetail;
 use policies::{
-    Action, Backup, Because, BootDevice, Errand, Event, FenceDevice, Intent, Order, Outcome, Power,
+    Action, Backup, Because, BootDevice, Condition, Errand, Event, FenceDevice, Intent, NodeRecord, Order,
+    Outcome, Power, ServiceHealth,
 };
 use std::collections::BTreeMap;
 use supervisor::api::answers::{
     Change, Committed, Described, FailoverDetail, InstanceDetail, NodeDetail, NodePower, PolicyDetail,
 };
 use supervisor::api::explain::{Explanation, outcome_text};
-use supervisor::api::{Became, EffectivePolicy, OtherPolicy, PolicyVersion};
+use supervisor::api::{Became, EffectivePolicy, OtherPolicy, PolicyVersion, progress, services};
 use supervisor::time;
 
 /// Errands of each kind that `hactl node show` shows, the newest; `-o json` has all that are kept.
@@ -155,6 +156,7 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
         "Agent",
         if described.agent_key.is_some() { "key set" } else { "none; monitored by probes only" },
     );
+    holder(&mut sheet, record, screen);
     for (label, manual) in [("Manual", true), ("Automatic", false)] {
         let errands = record.errands.iter().rev().filter(|it| it.is_manual() == manual);
         sheet.lines(label, errands.take(ERRANDS_SHOWN_MAX).map(|done| errand(done, screen)));
@@ -172,6 +174,47 @@ pub(crate) fn node(detail: &NodeDetail, screen: &Screen) -> String {
     let waiting = if detail.view.waiting.is_empty() { committed } else { &detail.view.waiting };
     sheet.lines("Waiting", waiting.iter().map(ToString::to_string));
     screen.fit(&sheet.text)
+}
+
+/// What the node has to do with members and services.
+fn holder(sheet: &mut Sheet, record: &NodeRecord, screen: &Screen) {
+    let failing = |since| screen.tint(Tone::Bad, &format!("failing since {}", screen.at(since)));
+    sheet.lines("HTTP probe", record.http_failing.map(failing));
+    sheet.lines("Member", record.node.member.map(|member| member.0.to_string()));
+    sheet.lines("Links", record.node.links.iter().map(|(link, interface)| format!("{link}={interface}")));
+    let Some(holder) = &record.holder else { return };
+    let has = record.holding().map_or_else(
+        || "holds nothing".to_owned(),
+        |it| format!("holds {} in epoch {}; service {}", it.instance, it.epoch, it.state),
+    );
+    let silent = || {
+        screen.tint(
+            Tone::Bad,
+            &format!("silent; see `systemctl status ha-agent-hold` there\nlast report: {has}"),
+        )
+    };
+    sheet.line("Holder", if holder.is_silent { silent() } else { has.clone() });
+    let prepared = holder.status.prepared.iter().flat_map(|(name, it)| match it.lacks.as_slice() {
+        [] => vec![format!("{name}: ready")],
+        lacks => lacks.iter().map(|why| format!("{name}: {}", one_line(why))).collect(),
+    });
+    sheet.lines("Spare for", prepared);
+    sheet.lines("Not released", record.leftovers.as_deref().map(services::leftovers));
+}
+
+fn service(health: &ServiceHealth, screen: &Screen) -> Vec<String> {
+    let tone = match health.condition {
+        Condition::Running => Tone::Good,
+        Condition::Failed => Tone::Bad,
+        Condition::Starting | Condition::Restarting | Condition::Stopping | Condition::Unknown => {
+            Tone::Careful
+        }
+    };
+    let since = health.since.map(|at| format!(" since {}", screen.at(at))).unwrap_or_default();
+    let mut lines = vec![screen.tint(tone, &health.condition.to_string()) + &since];
+    lines.extend(health.trouble.iter().map(|trouble| one_line(trouble)));
+    lines.extend(health.warnings.iter().map(|warning| format!("warning: {}", one_line(warning))));
+    lines
 }
 
 fn device(device: &FenceDevice) -> String {
@@ -228,7 +271,11 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     let mut sheet = Sheet::new();
     sheet.line("Instance", screen.tint(Tone::Strong, &described.name.to_string()));
     sheet.line("Node", record.node.to_string());
-    sheet.line("Health", detail.line.verdict.to_string());
+    sheet.line(
+        if detail.line.service.is_some() { "Node health" } else { "Health" },
+        detail.line.verdict.to_string(),
+    );
+    sheet.lines("Service", detail.line.service.iter().flat_map(|health| service(health, screen)));
     sheet.line("Epoch", record.epoch.to_string());
     let because = detail.because.as_ref().map(|because| format!(" ({because})")).unwrap_or_default();
     sheet.line("Policy", format!("{}{because}", record.policy));
@@ -247,6 +294,10 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
                 .chain(copy.trouble.iter().map(|why| screen.tint(Tone::Bad, why)))
         }),
     );
+    sheet.lines("Mounts", described.mounts.iter().map(ToString::to_string));
+    sheet.lines("Addresses", described.addresses.iter().map(ToString::to_string));
+    sheet.lines("Units", described.units.iter().map(ToString::to_string));
+    sheet.lines("Check", described.check.iter().map(ToString::to_string));
     sheet.lines("Networks", described.networks.iter().map(ToString::to_string));
     sheet.lines("Boot", described.boot.iter().map(|boot| format!("{} from {}", boot.image, boot.provider)));
     sheet.lines("Member", described.member.iter().map(|member| member.0.to_string()));
@@ -255,7 +306,8 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
     sheet.lines("Requires", described.requires.lines());
     if let Some(order) = &record.evacuate {
         let Order { by, reason, at, .. } = &order.order;
-        sheet.line("Evacuate", format!("{by}: {reason}, {}", screen.at(*at)));
+        let label = if order.destination.is_some() { "Move" } else { "Evacuate" };
+        sheet.line(label, format!("{by}: {reason}, {}", screen.at(*at)));
         let place = if order.in_place { "in place" } else { "on a spare" };
         sheet.lines("Restore", order.restore.iter().map(|backup| format!("from backup {backup}, {place}")));
     }
@@ -286,8 +338,8 @@ pub(crate) fn failover(detail: &FailoverDetail, screen: &Screen) -> String {
     sheet.line("Epoch", plan.epoch.to_string());
     sheet.line("Policy", format!("{} at version {}", decision.policy.0, decision.policy.1));
     sheet.lines("Proof", plan.proof.iter().map(ToString::to_string));
-    let phases = plan.entered.iter().map(|(phase, at)| {
-        format!("{}  {:>8}  {phase}", time::clock(*at, &screen.zone), after(at.since(plan.at)))
+    let phases = progress::timeline(plan).into_iter().map(|(at, stage)| {
+        format!("{}  {:>8}  {stage}", time::clock(at, &screen.zone), after(at.since(plan.at)))
     });
     sheet.lines("Phases", phases);
     let steps = plan.intents.iter().map(|intent| {
@@ -407,6 +459,8 @@ pub(crate) fn explanation(explanation: &Explanation, screen: &Screen) -> String 
             "planned" => "Plan",
             "attempted" => "Actions",
             "proved" => "Proof of fencing",
+            "released" => "Proof of release",
+            "service" => "Service",
             "reached" => "Phases",
             "done by hand" => "Manual actions",
             "done by the cluster" => "Automatic actions",

@@ -3,7 +3,7 @@
 use super::{Screen, Tone, or_dash};
 use crate::context::ContextDetail;
 use policies::Outcome;
-use policies::{After, Millis, NodeState, Verdict};
+use policies::{After, Condition, Millis, NodeState, Phase, ServiceHealth, Verdict};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use supervisor::api::OperationLine;
@@ -67,7 +67,7 @@ pub(crate) fn instances(instances: &[InstanceLine], screen: &Screen) -> String {
         let first = vec![
             instance.name.to_string(),
             instance.node.to_string(),
-            verdict(&instance.verdict, screen),
+            health(&instance.verdict, instance.service.as_ref(), screen),
             instance.epoch.to_string(),
             instance.policy.to_string(),
             or_dash(instance.failover.map(|id| id.to_string())),
@@ -93,6 +93,7 @@ pub(crate) fn instances(instances: &[InstanceLine], screen: &Screen) -> String {
 pub(crate) fn failovers(failovers: &[FailoverLine], screen: &Screen) -> String {
     let row = |failover: &FailoverLine| {
         let phase = match (&failover.stuck, failover.phase.is_over()) {
+            _ if failover.phase == Phase::Failed => screen.tint(Tone::Bad, "failed"),
             (Some(_), false) => screen.tint(Tone::Bad, &format!("{},stuck", failover.phase)),
             (Some(_) | None, true) => failover.phase.to_string(),
             (None, false) => screen.tint(Tone::Careful, &failover.phase.to_string()),
@@ -239,6 +240,17 @@ pub(crate) fn contexts(contexts: &[ContextDetail], screen: &Screen) -> String {
 /// `rack=r1,pdu=p2`: one word, so that columns stay aligned for `awk`.
 pub(super) fn pairs(map: &BTreeMap<String, String>) -> String {
     map.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
+}
+
+/// An instance is healthy only if its node is, and its service runs.
+pub(super) fn health(node: &Verdict, service: Option<&ServiceHealth>, screen: &Screen) -> String {
+    match (service.map(|it| it.condition), node) {
+        (Some(Condition::Failed), _) => screen.tint(Tone::Bad, "service-failed"),
+        (None | Some(Condition::Running), _) | (_, Verdict::Unknown | Verdict::Gray | Verdict::Failed(_)) => {
+            verdict(node, screen)
+        }
+        (Some(condition), Verdict::Healthy) => screen.tint(Tone::Careful, &format!("service-{condition}")),
+    }
 }
 
 /// The belief in its colour; the cause is told by `explain`.

@@ -78,7 +78,9 @@ fn instances(status: &Status, screen: &Screen, room: usize) -> Vec<Line<'static>
             Some(gap) => format!("not protected: {}", gap.what),
             None => it.spare.iter().map(|spare| format!("spare: {spare}")).collect(),
         };
-        vec![it.instance.to_string(), format!("on {}", it.node), protection]
+        let service = it.service.as_ref().filter(|it| it.condition != policies::Condition::Running);
+        let service = service.map(|it| format!(", service {}", it.condition)).unwrap_or_default();
+        vec![it.instance.to_string(), format!("on {}{service}", it.node), protection]
     };
     let table = table(&[""; 3], overview.placements.iter().take(max).map(row).collect(), "");
     let mut lines = vec![heading(&format!("Instances {}", status.instances), screen)];

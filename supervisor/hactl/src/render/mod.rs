@@ -17,7 +17,7 @@ mod status;
 mod stock;
 mod users;
 
-pub(crate) use beforehand::{coverage, losing, policy_lint, policy_plan};
+pub(crate) use beforehand::{coverage, isolation_notes, losing, policy_lint, policy_plan, untold_warning};
 pub(crate) use detail::{
     bundle, committed, context, described, effective_policy, events, explanation, failover, instance, node,
     policy, policy_history, power,
@@ -101,6 +101,8 @@ fn or_dash(text: Option<String>) -> String {
     text.filter(|text| !text.is_empty()).unwrap_or_else(|| "-".to_owned())
 }
 
+#[cfg(test)]
+mod service_tests;
 #[cfg(test)]
 mod status_tests;
 #[cfg(test)]

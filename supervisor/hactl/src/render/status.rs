@@ -1,12 +1,13 @@
 //! `hactl status`: is everything protected, what is wrong, what to do; then where instances run and the last failovers.
 
 use super::layout::one_line;
-use super::list::verdict;
-use super::{Screen, Tone, failovers, or_dash};
+use super::list::health;
+use super::{Screen, Tone, counted, failovers, or_dash};
 use policies::{Millis, first_of};
 use std::collections::BTreeMap;
 use supervisor::api::answers::{Attention, MemberLine, Status};
 use supervisor::api::overview::{Overview, Placement};
+use supervisor::api::services::ServiceCounts;
 use supervisor::time;
 
 /// Problems that are shown without `-o wide`; the rest is counted.
@@ -20,11 +21,16 @@ pub(crate) fn status(status: &Status, screen: &Screen) -> String {
     let overview = status.overview.clone().unwrap_or_else(|| from_older_member(status));
     let mut problems = [status.attention.as_slice(), &unfinished_members(status)].concat();
     if !status.local {
-        let is_new = |gap: &&Attention| status.attention.iter().all(|it| it.about != gap.about);
+        // That its service is down does not say why it has no spare.
+        let is_same =
+            |it: &Attention, gap: &Attention| it.about == gap.about && !it.what.starts_with("service ");
+        let is_new = |gap: &&Attention| !status.attention.iter().any(|it| is_same(it, gap));
         problems.extend(overview.unprotected.iter().filter(is_new).cloned());
         problems.extend(uncovered_losses(status).filter(|_| overview.unprotected.is_empty()));
+        problems.extend(overview.warnings.iter().cloned());
     }
     let (tone, headline, next) = headline(status, overview.unprotected.len() as u64, &problems);
+    let (tone, headline) = with_services(tone, headline, overview.services);
     let mut text = format!("{}\n", screen.tint(tone, &headline));
     if status.local {
         text.push_str(&format!("{}\n", age(status, screen)));
@@ -107,6 +113,24 @@ fn headline(
     }
 }
 
+/// A service that does not run comes before the word that it is protected.
+fn with_services(tone: Tone, headline: String, services: ServiceCounts) -> (Tone, String) {
+    let ServiceCounts { down, unknown, starting } = services;
+    let counts = [(down, "down"), (unknown, "unknown"), (starting, "starting")].into_iter();
+    let counts = counts
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, word)| format!("{} {word}", counted(count, "service")));
+    let counts = Vec::from_iter(counts).join(", ");
+    let ready = headline.split_once(": ").filter(|(word, _)| word.starts_with("PROTECTED"));
+    match ready {
+        _ if counts.is_empty() => (tone, headline),
+        None => (tone, format!("{headline}; {counts}")),
+        Some((_, ready)) if down > 0 => (Tone::Bad, format!("SERVICE DOWN: {counts}; {ready}")),
+        Some((_, ready)) if unknown > 0 => (Tone::Bad, format!("SERVICE UNKNOWN: {counts}; {ready}")),
+        Some((_, ready)) => (Tone::Careful, format!("STARTING: {counts}; {ready}")),
+    }
+}
+
 /// The warning above any screen that no quorum has confirmed.
 pub(crate) fn stale_notice(status: &Status, screen: &Screen) -> String {
     screen.fit(&format!("No quorum. {}", age(status, screen)))
@@ -153,7 +177,12 @@ fn uncovered_losses(status: &Status) -> Option<Attention> {
 fn placements(status: &Status, placements: &[Placement], screen: &Screen) -> String {
     let row = |it: &Placement| {
         let spare = it.spare.as_ref().filter(|_| !status.local).map(ToString::to_string);
-        vec![it.instance.to_string(), it.node.to_string(), verdict(&it.verdict, screen), or_dash(spare)]
+        vec![
+            it.instance.to_string(),
+            it.node.to_string(),
+            health(&it.verdict, it.service.as_ref(), screen),
+            or_dash(spare),
+        ]
     };
     let table =
         screen.table(&["INSTANCE", "NODE", "HEALTH", "SPARE"], placements.iter().map(row).collect(), "");

@@ -45,6 +45,16 @@ fn protected_is_said_only_if_nothing_stands_in_the_way() {
 }
 
 #[test]
+fn an_untold_instance_is_not_protected_in_silence() {
+    let story = calm();
+    let instances = [(name("web"), Cover::Spare(name("n2")))].into();
+    let untold = Coverage { instances, untold: [name("web")].into(), ..Coverage::default() };
+    let overview = Some(story.facts().overview(Some(&untold), None));
+    let text = status(&Status { overview, ..covered(&story) }, &screen());
+    assert!(text.starts_with("PROTECTED, with warnings") && text.contains("docs/services.md"), "{text}");
+}
+
+#[test]
 fn a_last_resort_spare_and_a_coming_hold_have_a_next_step() {
     let story = calm();
     let hold = Waiting::WouldHold { place: "the cluster".into(), max: 1, failed: vec!["n3".into()] };

@@ -3,7 +3,7 @@
 use super::list::{columns, pairs};
 use super::{Screen, Tone, or_dash};
 use policies::{LastTakeover, Start};
-use supervisor::api::{ProviderLine, SpareLine};
+use supervisor::api::{HolderState, ProviderLine, SpareLine};
 use supervisor::time::length;
 
 /// Instances that are named in a row; the rest is counted.
@@ -13,6 +13,9 @@ const COVERS_MAX: usize = 3;
 pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
     let row = |spare: &SpareLine| {
         let state = match (spare.cordoned, spare.maintenance) {
+            (false, false) if spare.holder.is_some() && spare.fits == 0 && !spare.misses.is_empty() => {
+                screen.tint(Tone::Careful, "unfit")
+            }
             (false, false) => screen.tint(Tone::Good, "ready"),
             (true, false) => screen.tint(Tone::Careful, "cordoned"),
             (false, true) => screen.tint(Tone::Careful, "maintenance"),
@@ -21,6 +24,8 @@ pub(crate) fn spares(spares: &[SpareLine], screen: &Screen) -> String {
         let power = match spare.power.as_deref() {
             _ if spare.waits_hot => screen.tint(Tone::Good, "hot"),
             Some("no answer") => screen.tint(Tone::Bad, "no answer"),
+            _ if spare.holder == Some(HolderState::Warm) => screen.tint(Tone::Good, "warm"),
+            Some("off") if spare.holder == Some(HolderState::Cold) => "cold".to_owned(),
             // It would not boot what it takes over.
             Some("on") => screen.tint(Tone::Careful, "on"),
             read => or_dash(read.map(str::to_owned)),

@@ -19,6 +19,7 @@ mod real {
     mod openstack;
     mod orders;
     mod policy;
+    mod services;
     mod stock;
     mod tenants;
     mod users;

@@ -3,6 +3,7 @@
 use super::Board;
 use super::rows::{Condition, Why, failover_row, last_heard};
 use crate::api::answers::{MemberLine, not_judging};
+use crate::api::services::{self, Outage};
 use policies::{InstanceId, MemberId, NodeId, NodeRecord, NodeState, PlanId, Waiting, Wall};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,12 +28,18 @@ pub(in crate::api) enum ConcernCode {
     FailoverStuck,
     /// Down, and not being moved.
     Down,
+    /// The node works, but its service does not.
+    ServiceDown,
     Disarmed,
     FailoverRunning,
     Degraded,
+    /// The holder of a service does not report.
+    ServiceUnknown,
     /// Not seen alive yet.
     Unseen,
     Unprotected,
+    /// A spare would be powered on, but not told what to run.
+    Untold,
     MemberSilent,
     /// Anything else that `hactl status` says of a member.
     Member,
@@ -87,8 +94,12 @@ impl Concern {
     fn new(code: ConcernCode, reason: Option<Why>) -> Concern {
         use ConcernCode::*;
         let severity = match code {
-            NotActing | Unverified | NotJudging | FailoverStuck | Down | Disarmed => Severity::Critical,
-            Degraded | Unseen | Unprotected | MemberSilent | Member | Warning => Severity::Warning,
+            NotActing | Unverified | NotJudging | FailoverStuck | Down | ServiceDown | Disarmed => {
+                Severity::Critical
+            }
+            Degraded | ServiceUnknown | Unseen | Unprotected | Untold | MemberSilent | Member | Warning => {
+                Severity::Warning
+            }
             FailoverRunning | Starting | Fenced => Severity::Info,
         };
         let orders = match (code, reason.as_ref().map(|why| why.code.as_str())) {
@@ -142,6 +153,7 @@ impl Board {
         all.extend(self.of_members(members, of_members));
         all.extend(self.of_failovers(&mut told));
         all.extend(self.of_instances(&mut told));
+        all.extend(self.of_services());
         all.extend(self.of_nodes(&told));
         all.iter_mut().filter(|concern| concern.count < 2).for_each(|concern| concern.common.clear());
         all.sort_by_key(|concern| concern.code);
@@ -243,13 +255,37 @@ impl Board {
             if !groups.iter().any(|(of, _)| *of == key) {
                 groups.push((key, Concern::new(code, reason.map(Why::of))));
             }
-            let since = entry.condition.is_trouble().then(|| last_heard(&node.evidence, node.judged));
+            let is_nodes_trouble = entry.condition.is_trouble() && code != ConcernCode::Unprotected;
+            let since = is_nodes_trouble.then(|| last_heard(&node.evidence, node.judged));
             let (instance, name) = (Some(entry.name.clone()), Some(node.node.name.clone()));
             if let Some((_, concern)) = groups.iter_mut().find(|(of, _)| *of == key) {
                 concern.add(Touched { instance, node: name, ..Touched::default() }, Some(node), since);
             }
         }
         groups.into_iter().map(|(_, concern)| concern).collect()
+    }
+
+    fn of_services(&self) -> Vec<Concern> {
+        let about = |name: &InstanceId| Touched { instance: Some(name.clone()), ..Touched::default() };
+        let of_entry = |entry: &super::Entry<InstanceId>| {
+            let (code, outage) = match entry.condition {
+                Condition::ServiceDown => (ConcernCode::ServiceDown, Outage::Down),
+                Condition::ServiceUnknown => (ConcernCode::ServiceUnknown, Outage::Unknown),
+                _ => return None,
+            };
+            let record = self.state.instances.get(&entry.name)?;
+            let health = self.state.service_health(record)?;
+            let why =
+                Why::sentence("service", health.trouble.unwrap_or_else(|| health.condition.to_string()));
+            let next = Some(services::next_step(record, outage));
+            let touched = Touched { node: Some(record.node.clone()), ..about(&entry.name) };
+            Some(Concern { since: health.since, next, ..Concern::new(code, Some(why)) }.touching(touched))
+        };
+        let why = Why::sentence("untold", services::UNTOLD.to_owned());
+        let next = Some(services::UNTOLD_NEXT.to_owned());
+        let mut untold = Concern { next, ..Concern::new(ConcernCode::Untold, Some(why)) };
+        self.coverage.untold.iter().for_each(|name| untold.add(about(name), None, None));
+        self.instances.iter().filter_map(of_entry).chain((untold.count > 0).then_some(untold)).collect()
     }
 
     fn of_nodes(&self, told: &BTreeSet<NodeId>) -> Vec<Concern> {
@@ -272,7 +308,9 @@ impl Board {
                     warn(Waiting::Unclean { why }.to_string(), touched());
                     continue;
                 }
-                if !record.must_stay_off() && !view.is_some_and(|view| view.waiting.iter().any(runs)) {
+                if !services::needs_revoking(&self.state, record)
+                    && !view.is_some_and(|view| view.waiting.iter().any(runs))
+                {
                     fenced.add(touched(), None, None);
                     continue;
                 }
@@ -286,6 +324,9 @@ impl Board {
         for (name, last_resort) in &self.coverage.last_resorts {
             let touched = Touched { instance: Some(name.clone()), ..Touched::default() };
             warn(format!("{last_resort}; {}", last_resort.next_step()), touched);
+        }
+        for (name, warning) in services::warnings(&self.state) {
+            warn(warning, Touched { instance: Some(name.clone()), ..Touched::default() });
         }
         for (name, _) in self.state.backups_failed() {
             let text = "its last backup failed; its page says why".to_owned();

@@ -1,6 +1,7 @@
 //! One line for each node, instance and failover.
 
 use super::{Board, Entry};
+use crate::api::services::{self, Outage};
 use policies::*;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -12,7 +13,11 @@ use utoipa::ToSchema;
 #[serde(rename_all = "snake_case")]
 pub(in crate::api) enum Condition {
     Down,
+    /// Of an instance: its node works, but its service does not.
+    ServiceDown,
     Fencing,
+    /// Of an instance: its node works, but its holder does not report.
+    ServiceUnknown,
     Degraded,
     Moving,
     Fenced,
@@ -21,6 +26,7 @@ pub(in crate::api) enum Condition {
     /// It was asked to shut down, and is not seen off.
     Stopping,
     Starting,
+    ServiceStarting,
     /// Shut down on request.
     Off,
     Unknown,
@@ -126,6 +132,10 @@ pub(in crate::api) struct InstanceRow {
     policy: PolicyId,
     /// Its running or last failover.
     failover: Option<FailoverRow>,
+    /// As in `/v1/instances`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Object>)]
+    service: Option<ServiceHealth>,
 }
 
 #[derive(Clone, Debug, Serialize, ToSchema)]
@@ -154,13 +164,22 @@ pub(in crate::api) struct FailoverRow {
     /// When it was done.
     #[schema(value_type = Option<u64>)]
     back_at: Option<Wall>,
+    /// True if the old node's holder stops the service, and the node stays on.
+    clean: bool,
+    /// True if the spare's holder starts the service.
+    starts_service: bool,
+    /// When that service first answered.
+    #[schema(value_type = Option<u64>)]
+    check_passed_at: Option<Wall>,
     /// What it waits for.
     pub(super) reasons: Vec<Why>,
 }
 
 fn node_condition(state: &ClusterState, record: &NodeRecord) -> Condition {
     let is_target = |plan: &Plan| plan.decision.spare.as_ref() == Some(&record.node.name);
+    let is_clean = |id| state.plans.get(id).is_some_and(|plan| services::is_clean_move(state, plan));
     match (&record.state, &record.verdict) {
+        (NodeState::Fencing { plan }, _) if is_clean(plan) => Condition::Moving,
         (NodeState::Fencing { .. }, _) => Condition::Fencing,
         (NodeState::Quarantined { .. }, _) => Condition::Fenced,
         (NodeState::Cleaning { .. }, _) => Condition::Cleaning,
@@ -206,7 +225,12 @@ pub(super) fn instance_entry(state: &ClusterState, record: &InstanceRecord) -> E
         Some(plan) if plan.stuck.is_some() => Condition::Down,
         Some(_) => Condition::Moving,
         None if matches!(of_node, Condition::Fencing | Condition::Fenced) => Condition::Down,
-        None => of_node,
+        None => match services::outage(state, record).filter(|_| of_node == Condition::Running) {
+            Some((Outage::Down, _)) => Condition::ServiceDown,
+            Some((Outage::Unknown, _)) => Condition::ServiceUnknown,
+            Some((Outage::Starting, _)) => Condition::ServiceStarting,
+            None => of_node,
+        },
     };
     let mut words = vec![instance.name.to_string(), record.node.to_string(), record.policy.to_string()];
     words.extend(pairs(&instance.labels, '=').chain(instance.tenant.as_ref().map(ToString::to_string)));
@@ -240,6 +264,9 @@ pub(super) fn failover_row(state: &ClusterState, view: &View, plan: &Plan) -> Fa
         down_since: last_heard(evidence, judged.unwrap_or(plan.at)),
         down_since_exact: judged.is_some() || *cause == Cause::Ordered,
         back_at: plan.entered.iter().find(|(phase, _)| *phase == Phase::Done).map(|(_, at)| *at),
+        clean: services::is_clean_move(state, plan),
+        starts_service: plan.service_start().is_some(),
+        check_passed_at: plan.milestones.iter().find(|it| it.0 == Milestone::CheckPassed).map(|it| it.1),
         reasons: view.plans.get(&plan.id).into_iter().flatten().map(Why::of).collect(),
     }
 }
@@ -280,6 +307,7 @@ impl Board {
             project: record.instance.tenant.clone(),
             policy: record.policy.clone(),
             failover: last.map(|plan| failover_row(&self.state, &self.view, plan)),
+            service: self.state.service_health(record),
         })
     }
 

@@ -9,7 +9,32 @@ fn board(story: &Story) -> Board {
 }
 
 fn problems(story: &Story) -> Value {
-    serde_json::to_value(board(story).summary(vec![], vec![])).unwrap()["problems"].clone()
+    all_problems(story).into_iter().filter(|it| it["code"] != "untold").collect()
+}
+
+fn all_problems(story: &Story) -> Vec<Value> {
+    let summary = serde_json::to_value(board(story).summary(vec![], vec![])).unwrap();
+    summary["problems"].as_array().unwrap().clone()
+}
+
+#[test]
+fn untold_instances_are_one_problem() {
+    let problems = all_problems(&larger());
+    let untold = Vec::from_iter(problems.iter().filter(|it| it["code"] == "untold").map(|it| &it["count"]));
+    assert_eq!(untold, [7]);
+}
+
+#[test]
+fn a_failed_service_is_a_problem_although_its_node_runs() {
+    let mut story = crate::story::held();
+    assert_eq!(all_problems(&story), [Value::Null; 0]);
+    story.service(9, "n1", policies::ServiceState::Failed { why: "exit status 1".into() });
+    assert_eq!(board(&story).instances[0].condition, Condition::ServiceDown);
+    let problem = &problems(&story)[0];
+    assert_eq!(
+        (&problem["code"], &problem["reason"]["text"]),
+        (&json!("service_down"), &json!("exit status 1"))
+    );
 }
 
 fn fail(story: &mut Story, node: &str, why: Waiting) {

@@ -2,7 +2,8 @@
 
 use super::columns::folded;
 use crate::inventory::edit::is_secret;
-use policies::{Mac, NodeId};
+use crate::inventory::parts;
+use policies::{Mac, NodeId, UnitName};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 pub(super) const SSH_PORT: &str = "22";
@@ -52,7 +53,9 @@ pub(super) fn read(key: &str, header: &str, cell: &str) -> Result<Option<String>
             _ => address(text)?.to_owned(),
         },
         "bmc.driver" => text.to_lowercase(),
-        "bmc.port" | "bmc.cipher_suite" | "capabilities.cpus" => {
+        "instance.volumes" | "instance.mounts" | "instance.addresses" | "instance.units"
+        | "instance.check" => service_mistake(key, text).map_or_else(|| Ok(text.to_owned()), Err)?,
+        "bmc.port" | "bmc.cipher_suite" | "capabilities.cpus" | "member" => {
             whole(text).ok_or("not a whole number; write only digits")?.to_owned()
         }
         "probe.tcp" | "probe.icmp" => address(text)?.to_owned(),
@@ -65,6 +68,22 @@ pub(super) fn read(key: &str, header: &str, cell: &str) -> Result<Option<String>
         _ => text.replace('\u{a0}', " "),
     };
     Ok(Some(value))
+}
+
+fn service_mistake(key: &str, text: &str) -> Option<&'static str> {
+    let (is_valid, mistake) = match key {
+        "instance.volumes" => (parts::volumes(text).is_ok(), "invalid volume; write it like nas/orders"),
+        "instance.mounts" => (parts::mounts(text).is_ok(), "invalid mount; write it like orders:/srv/orders"),
+        "instance.addresses" => {
+            (parts::addresses(text).is_ok(), "invalid address; write it like 192.0.2.50/24")
+        }
+        "instance.units" => (
+            parts::words(text).all(|unit| unit.parse::<UnitName>().is_ok()),
+            "invalid unit; write its whole name, like nginx.service",
+        ),
+        _ => (parts::check(text).is_ok(), "invalid check; write tcp:PORT, a URL or a unit"),
+    };
+    (!is_valid).then_some(mistake)
 }
 
 /// A number with an exponent that has lost no digit: `2.62144E+05`.

@@ -27,6 +27,12 @@ const HEADERS: &[(&str, &str)] = &[
     ("agent_key", "agentkey haagentkey"),
     ("instance", "instance instancename hainstance"),
     ("policy", "policy hapolicy"),
+    ("member", "hamember nodemember"),
+    ("instance.volumes", "instancevolumes havolumes servicevolume servicevolumes"),
+    ("instance.mounts", "instancemounts hamounts servicemount servicemounts"),
+    ("instance.addresses", "instanceaddresses haaddresses serviceaddress serviceaddresses"),
+    ("instance.units", "instanceunits haunits serviceunit serviceunits systemdunit systemdunits"),
+    ("instance.check", "instancecheck hacheck servicecheck"),
 ];
 
 const BMC_WORDS: &str = "bmc ipmi idrac drac ilom ilo irmc imm xcc cimc oob outofband redfish";
@@ -43,7 +49,7 @@ const BMC_HEADERS: &[(&str, &str)] = &[
     ("identity.guid", "guid"),
 ];
 
-/// These may be the BMC's or the operating system's, sockets or threads, a row of racks or of the sheet.
+/// These may be the BMC's or the operating system's, sockets or threads, a row of racks or of the sheet, rack units or systemd's.
 const UNCLEAR_HEADERS: &[(&str, &str)] = &[
     ("bmc.address", "mgmt mgmtip mgmtaddress managementip managementaddress"),
     ("bmc.user", "user username login"),
@@ -59,10 +65,16 @@ const UNCLEAR_HEADERS: &[(&str, &str)] = &[
     ("domains.switch", "switch"),
     ("instance", "service workload application"),
     ("name", "fqdn dnsname"),
+    ("member", "member memberid"),
+    ("instance.volumes", "volume volumes"),
+    ("instance.mounts", "mount mounts"),
+    ("instance.addresses", "addresses vip virtualip serviceip"),
+    ("instance.units", "units"),
+    ("instance.check", "check"),
 ];
 
 /// A header that begins with one of these and a dot is a key as it stands.
-const TABLES: &str = "bmc identity domains labels fencing ports standby probe capabilities";
+const TABLES: &str = "bmc identity domains labels fencing ports standby probe capabilities links";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {

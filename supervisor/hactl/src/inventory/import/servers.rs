@@ -212,17 +212,25 @@ impl Server {
         known: &Documents,
     ) -> Result<(), String> {
         let policy = self.values.remove("policy");
+        let service = self.values.extract_if(.., |key, _| key.starts_with("instance."));
+        let service = Vec::from_iter(service.map(|(key, value)| Edit {
+            key: key.trim_start_matches("instance.").to_owned(),
+            value: Some(value),
+        }));
         if let Some(name) = self.values.remove("instance") {
             let old = known.instances.iter().find(|instance| instance.name.as_str() == name);
             let policy = policy.or(self.default_policy.take().filter(|_| old.is_none()));
             let new: Instance = object(&json!({ "name": name, "node": self.node.name, "policy": policy }))?;
             before.instances.extend(old.cloned());
-            documents.instances.push(match old {
+            let instance = match old {
                 Some(old) => {
                     Instance { node: new.node, policy: new.policy.or(old.policy.clone()), ..old.clone() }
                 }
                 None => new,
-            });
+            };
+            documents.instances.push(edit::edited_instance(&instance, &service)?);
+        } else if let Some(Edit { key, .. }) = service.first() {
+            return Err(format!("it has instance.{key}, but no instance; name one in a column `instance`"));
         }
         self.complete_bmc()?;
         if let Some(address) = self.values.remove("probe.tcp") {

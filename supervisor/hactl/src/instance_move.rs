@@ -1,0 +1,61 @@
+//! `hactl instance move`, and what other verbs must know of an instance before they ask for a confirmation.
+
+use crate::args::InstanceMove;
+use crate::run::{Done, Failure, Session, segment};
+use crate::wait::is_refused_as;
+use serde::de::DeserializeOwned;
+use supervisor::api::answers::{Committed, InstanceDetail, NodeDetail};
+use supervisor::api::{Code, Moving};
+
+impl Session {
+    pub(crate) async fn move_instance(
+        &self,
+        InstanceMove { name, to, reason, yes, wait }: InstanceMove,
+    ) -> Done {
+        let fences = self.find_instance(&name).await?.is_some_and(|it| !it.can_release);
+        if fences || yes.yes.is_some() {
+            self.confirm_node_of(&name, yes, "Its node will be shut down, then fenced").await?;
+        }
+        let path = format!("/v1/instances/{}/move", segment(&name));
+        let committed = self.client.order(reqwest::Method::POST, &path, &Moving { reason, to }).await;
+        let committed: Committed = committed.map_err(crate::inventory::with_upgrade_hint)?;
+        self.print(&committed, crate::render::committed)?;
+        self.wait_for_evacuation(wait.wait, committed.index, &name).await
+    }
+
+    pub(crate) async fn drain_warning(&self, node: &str) -> Result<&'static str, Failure> {
+        let node: Option<NodeDetail> = self.find(&format!("/v1/nodes/{}", segment(node))).await?;
+        let instance = match node.and_then(|node| node.instance) {
+            Some(name) => self.find_instance(name.as_str()).await?,
+            None => None,
+        };
+        Ok(match instance.is_some_and(|it| it.can_release) {
+            true => "Its service will be stopped, and started on a spare",
+            false => "It will be shut down, then fenced",
+        })
+    }
+
+    pub(crate) async fn delete_warning(&self, instance: &str) -> Result<&'static str, Failure> {
+        Ok(match self.find_instance(instance).await?.is_some_and(|it| it.record.instance.is_held()) {
+            true => "This stops its service, removes its addresses and unmounts its volumes",
+            false => "It will no longer be protected",
+        })
+    }
+
+    pub(crate) async fn find_instance(&self, name: &str) -> Result<Option<InstanceDetail>, Failure> {
+        self.find(&format!("/v1/instances/{}", segment(name))).await
+    }
+
+    /// What is not there, or not the caller's to see, is refused by whoever gets the order.
+    async fn find<T: DeserializeOwned>(&self, path: &str) -> Result<Option<T>, Failure> {
+        match self.client.get(path).await {
+            Ok(found) => Ok(Some(found)),
+            Err(error)
+                if is_refused_as(&error, Code::NotThere) || is_refused_as(&error, Code::NotAllowed) =>
+            {
+                Ok(None)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! `hactl instance add` and `instance set`.
+
+use super::edit::{self, Edit};
+use super::{edits, formats, parts, tell, usage};
+use crate::args::{InstanceAdd, InstanceSet};
+use crate::node_add::pairs;
+use crate::run::{Done, Failure, Session};
+use policies::{Documents, Instance, InstanceId};
+use serde_json::json;
+use supervisor::api::Amending;
+
+impl Session {
+    pub(crate) async fn add_instance(&self, add: InstanceAdd) -> Done {
+        let instance = described(&add)?;
+        if self.find_instance(add.name.as_str()).await?.is_some() {
+            let why = format!("instance {} already exists; change it with `hactl instance set`", add.name);
+            return Err(Failure::Ended(why));
+        }
+        let documents = Documents { instances: vec![instance], ..Documents::default() };
+        let note = allow_note(&[], &documents.instances);
+        let done = self.amend(Amending { before: Documents::default(), documents }, add.writing).await?;
+        tell(&note).map(|()| done)
+    }
+
+    pub(crate) async fn set_instance(&self, InstanceSet { name, changes, writing }: InstanceSet) -> Done {
+        let name = name.parse::<InstanceId>().map_err(usage)?;
+        let edits = edits(&changes)?;
+        let before = self.exported(&format!("instance/{name}"), true).await?;
+        let instances = before.instances.iter().map(|instance| edit::edited_instance(instance, &edits));
+        let instances: Result<Vec<_>, _> = instances.collect();
+        let instances = instances.map_err(|why| usage(format!("instance/{name}: {why}")))?;
+        let note = allow_note(&before.instances, &instances);
+        let documents = Documents { instances, ..Documents::default() };
+        let done = self.amend(Amending { before, documents }, writing).await?;
+        tell(&note).map(|()| done)
+    }
+}
+
+fn described(add: &InstanceAdd) -> Result<Instance, Failure> {
+    let labels = pairs("--label", &add.label)?;
+    let bare = json!({ "name": add.name, "node": add.node, "policy": add.policy, "labels": labels });
+    let bare: Instance = serde_json::from_slice(bare.to_string().as_bytes())
+        .map_err(|error| usage(formats::explained(&error.to_string())))?;
+    let values = [
+        ("volumes", add.volume.as_slice()),
+        ("mounts", &add.mount),
+        ("addresses", &add.address),
+        ("units", &add.unit),
+        ("check", add.check.as_slice()),
+    ];
+    let given = values.into_iter().filter(|(_, texts)| !texts.is_empty());
+    let edits = given.map(|(key, texts)| Edit { key: key.to_owned(), value: Some(texts.join(" ")) });
+    edit::edited_instance(&bare, &Vec::from_iter(edits)).map_err(usage)
+}
+
+/// Empty unless the nodes must allow something else than before.
+fn allow_note(before: &[Instance], after: &[Instance]) -> String {
+    let options = parts::allow_options(after);
+    if options.is_empty() || options == parts::allow_options(before) {
+        return String::new();
+    }
+    format!(
+        "note: its node and its spares must have joined with {options}; `hactl status` shows what they lack\n"
+    )
+}

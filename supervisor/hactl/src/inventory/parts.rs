@@ -1,0 +1,134 @@
+//! An instance's volumes, mounts, addresses and check as people type them: in options, in `instance set` and in a sheet's cells.
+//!
+//! Each text may hold a list, separated by commas, semicolons or spaces. `KEY=VALUE` belongs to the item before it.
+
+use policies::{Address, Instance, Mount, ServiceCheck, Volume};
+use std::collections::BTreeSet;
+use std::str::FromStr;
+
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|it: char| it == ',' || it == ';' || it.is_whitespace()).filter(|word| !word.is_empty())
+}
+
+fn parse<T: FromStr<Err: std::fmt::Display>>(text: &str) -> Result<T, String> {
+    text.parse().map_err(|error: T::Err| error.to_string())
+}
+
+/// `nas/orders`.
+pub(super) fn volumes(text: &str) -> Result<Vec<Volume>, String> {
+    let volume = |word: &str| {
+        let (provider, volume) = word
+            .split_once('/')
+            .ok_or_else(|| format!("{word:?} is not PROVIDER/VOLUME, as in nas/orders"))?;
+        Ok(Volume { provider: parse(provider)?, volume: parse(volume)? })
+    };
+    words(text).map(volume).collect()
+}
+
+/// `192.0.2.50/24,link=lan,vlan=7,gateway=192.0.2.1`.
+pub(super) fn addresses(text: &str) -> Result<Vec<Address>, String> {
+    let mut all: Vec<Address> = vec![];
+    for word in words(text) {
+        let invalid = |what: &str| format!("{word:?} is not {what}");
+        match (word.split_once('='), all.last_mut()) {
+            (None, _) => all.push(Address { address: word.parse()?, link: None, vlan: None, gateway: None }),
+            (Some(("link", link)), Some(last)) => last.link = Some(link.parse()?),
+            (Some(("vlan", vlan)), Some(last)) => {
+                last.vlan = Some(vlan.parse().map_err(|_| invalid("a VLAN from 1 to 4094"))?);
+            }
+            (Some(("gateway", gateway)), Some(last)) => {
+                last.gateway = Some(gateway.parse().map_err(|_| invalid("an IP address"))?);
+            }
+            (Some(_), _) => return Err(invalid("part of CIDR[,link=NAME][,vlan=N][,gateway=IP]")),
+        }
+    }
+    Ok(all)
+}
+
+/// `orders:/srv/orders,type=xfs,partition=1,options=noatime,discard`. Options reach to the next mount.
+pub(super) fn mounts(text: &str) -> Result<Vec<Mount>, String> {
+    let mut all: Vec<Mount> = vec![];
+    for word in words(text) {
+        let invalid = |what: &str| format!("{word:?} is not {what}");
+        if let Some((volume, path)) = word.split_once(":/").filter(|(volume, _)| !volume.contains('=')) {
+            let (volume, path) = (parse(volume)?, format!("/{path}").parse()?);
+            all.push(Mount { volume, path, file_system: None, partition: None, options: None });
+            continue;
+        }
+        match (word.split_once('='), all.last_mut()) {
+            (Some(("type", kind)), Some(last)) => last.file_system = Some(kind.parse()?),
+            (Some(("partition", number)), Some(last)) => {
+                last.partition = Some(number.parse().map_err(|_| invalid("a partition from 1 to 255"))?);
+            }
+            (_, Some(Mount { options: Some(options), .. })) => {
+                *options = format!("{options},{word}").parse()?;
+            }
+            (Some(("options", first)), Some(last)) => last.options = Some(first.parse()?),
+            (_, _) => return Err(invalid("part of VOLUME:/PATH[,type=TYPE][,partition=N][,options=A,B]")),
+        }
+    }
+    Ok(all)
+}
+
+/// `tcp:5432`, a URL, or a unit.
+pub(super) fn check(text: &str) -> Result<ServiceCheck, String> {
+    let hint = || format!("{text:?} is not a check; write tcp:PORT, a URL, or a one-shot unit's whole name");
+    match text.strip_prefix("tcp:") {
+        Some(port) => port.parse().map(ServiceCheck::Tcp).map_err(|_| hint()),
+        None if text.contains("://") => policies::HttpUrl::try_from(text.to_owned())
+            .map(ServiceCheck::Http)
+            .map_err(|why| why.to_string()),
+        None => text.parse().map(ServiceCheck::Unit).map_err(|_| hint()),
+    }
+}
+
+/// The options of `ha-agent join` that let a node run these instances, ready for a shell.
+pub(crate) fn allow_options(instances: &[Instance]) -> String {
+    let (mut units, mut paths) = (BTreeSet::new(), BTreeSet::new());
+    for instance in instances {
+        units.extend(&instance.units);
+        if let Some(ServiceCheck::Unit(unit)) = &instance.check {
+            units.insert(unit);
+        }
+        paths.extend(instance.mounts.iter().map(|mount| &mount.path));
+    }
+    let units = units.iter().map(|unit| match unit.as_str().contains('\\') {
+        true => format!("--allow-unit '{unit}'"),
+        false => format!("--allow-unit {unit}"),
+    });
+    Vec::from_iter(units.chain(paths.iter().map(|path| format!("--allow-path {path}")))).join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn shown<T: ToString>(items: Result<Vec<T>, String>) -> Vec<String> {
+        items.unwrap().iter().map(ToString::to_string).collect()
+    }
+
+    #[test]
+    fn keys_belong_to_the_item_before_them() {
+        assert_eq!(
+            shown(addresses("192.0.2.50/24,link=lan,vlan=7,gateway=192.0.2.1; 2001:db8::50/64")),
+            ["192.0.2.50/24 on lan vlan 7 via 192.0.2.1", "2001:db8::50/64"]
+        );
+        assert_eq!(
+            shown(mounts("a:/srv/a,options=noatime,vers=4.2,type=nfs,b:/srv/b partition=2")),
+            ["a at /srv/a type nfs (noatime,vers=4.2)", "b partition 2 at /srv/b"]
+        );
+    }
+
+    #[test]
+    fn mistakes_are_refused() {
+        for text in ["192.0.2.50", "vlan=7", "192.0.2.50/24,vlan=x", "192.0.2.50/24,gw=192.0.2.1"] {
+            assert!(addresses(text).is_err(), "{text}");
+        }
+        for text in ["/srv/a", "a:srv", "a:/srv/a,noatime", "a:/srv/a,options=ro,suid", "a:/srv/../etc"] {
+            assert!(mounts(text).is_err(), "{text}");
+        }
+        for text in ["5432", "tcp:0", "ftp://a/", "nginx"] {
+            assert!(check(text).is_err(), "{text}");
+        }
+    }
+}

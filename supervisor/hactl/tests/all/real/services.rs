@@ -1,0 +1,97 @@
+//! Describing and moving a service. Nobody decides in these tests, and no holder runs: its reports are written by hand.
+
+use super::orders::{propose, raise};
+use crate::daemon::*;
+use crate::program::*;
+use policies::{BootId, Command, LogIndex, MemberId, Step};
+
+const INVENTORY: &str = r#"
+[[provider]]
+name = "nas"
+kind = "shared"
+volumes.orders = { url = "iscsi://127.0.0.1/iqn.2026-01.example.nas:orders/0" }
+[[node]]
+name = "n1"
+agent_key = "1111111111111111111111111111111111111111111111111111111111111111"
+[[node]]
+name = "n2"
+agent_key = "2222222222222222222222222222222222222222222222222222222222222222"
+fencing = [{ driver = "ipmi", address = "127.0.0.1:1", user = "ha", password = "x" }]
+"#;
+
+const ADD: &str = "instance add orders --node n1 --volume nas/orders --mount orders:/srv/orders,type=xfs \
+                   --address 192.0.2.50/24,link=lan --unit postgresql.service --check tcp:5432";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_is_added_changed_and_exported() {
+    let (_dir, daemon) = one_member().await;
+    let run = |line: &str| run(&daemon, &line.split(' ').collect::<Vec<_>>());
+    raise(&daemon).await;
+    assert_eq!(apply(&daemon, INVENTORY).0, 0);
+    let allow = "--allow-unit postgresql.service --allow-path /srv/orders";
+    let (code, _, told) = run(ADD);
+    assert!(code == 0 && told.contains(allow), "{told}");
+    let (code, _, told) = run(ADD);
+    assert!(code == 1 && told.contains("already exists"), "{told}");
+    assert!(run("node join-code n2").1.contains(allow));
+    for change in [
+        "instance set orders addresses.1.vlan=7 check=http://192.0.2.50/up mounts.1.options=noatime,discard",
+        "node set n1 links.lan=bond0",
+    ] {
+        let (code, _, told) = run(change);
+        assert_eq!(code, 0, "{told}");
+    }
+    assert_eq!(run("instance set orders node=n2").0, 2);
+    let shown = run("instance show orders").1;
+    for part in ["on lan vlan 7", "/srv/orders type xfs (noatime,discard)", "GET http://192.0.2.50/up"] {
+        assert!(shown.contains(part), "{shown}");
+    }
+    assert!(run("instance list -o json").1.contains(r#""condition": "unknown""#));
+    let (code, said, _) = apply(&daemon, &run("export").1);
+    assert!(code == 0 && said.lines().all(|line| line.ends_with(" unchanged")), "{said}");
+    assert!(run("instance delete orders --reason x").2.contains("stops its service"));
+    daemon.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_is_refused_without_a_spare_and_can_be_cancelled() {
+    let (_dir, daemon) = one_member().await;
+    let run = |line: &str| run(&daemon, &line.split(' ').collect::<Vec<_>>());
+    raise(&daemon).await;
+    assert_eq!((apply(&daemon, INVENTORY).0, run(ADD).0), (0, 0));
+    assert!(run("instance move orders --reason x").2.contains("shut down, then fenced"), "it has no holder");
+    propose(&daemon, Command::TookOver { member: MemberId(1), boot: BootId(1) }).await;
+    let leader = daemon.store.read(|state| state.leadership.unwrap().epoch);
+    let report = async |node: &str| {
+        let step = Step::Holder { node: node.parse().unwrap(), seen: LogIndex(0), status: Box::default() };
+        propose(&daemon, Command::Lead { leader, step }).await;
+    };
+    report("n1").await;
+    assert!(run("node drain n1 --reason x").2.contains("Its service will be stopped"));
+    let (code, _, told) = run("instance move orders --reason x");
+    assert!(code == 1 && told.contains("n2: no holder has reported"), "{told}");
+    assert_eq!(run("order list").1, "No orders are pending.\n");
+    report("n2").await;
+    let (code, _, told) = run("instance move orders --to n2 --reason patch");
+    assert_eq!(code, 0, "{told}");
+    assert!(run("order list").1.contains("move    orders"));
+    assert_eq!(run("order cancel move orders --reason later").0, 0);
+    daemon.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_untold_instance_is_warned_of_without_an_exit_code() {
+    let (_dir, daemon) = one_member().await;
+    let run = |line: &str| run(&daemon, &line.split(' ').collect::<Vec<_>>());
+    raise(&daemon).await;
+    assert_eq!((apply(&daemon, INVENTORY).0, run("instance add web --node n1").0), (0, 0));
+    let warning = "warning: instance/web: nothing tells the spare";
+    for verb in ["arm --reason x", "policy lint"] {
+        let (code, _, told) = run(verb);
+        assert!(code == 0 && told.contains(warning), "{verb}: {told}");
+    }
+    assert!(run("coverage").1.contains(warning));
+    assert_eq!(run("instance set web units=nginx.service").0, 0);
+    assert!(!run("coverage").1.contains(warning));
+    daemon.end().await;
+}
