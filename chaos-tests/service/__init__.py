@@ -1,0 +1,1 @@
+"""PostgreSQL as a held instance, on servers that are containers under systemd. Start it with `run`."""

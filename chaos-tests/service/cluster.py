@@ -1,0 +1,148 @@
+"""Our cluster on a site, set up and operated with the commands of the manual. n1 to n3 run the members."""
+
+import json
+import re
+from typing import Any
+
+from .bmc import PASSWORD, USER
+from .client import SERVICE_ADDRESS
+from .commands import Failed, output_of, require, until
+from .disk import WWID
+from .server import Server
+from .site import MOUNT_POINT, UNIT, Site
+
+MEMBERS = {"n1": 1, "n2": 2, "n3": 3}
+INSTANCE = "orders"
+# These BMCs act at once, so no power command can have a late effect. A release and a new leader wait that long for one.
+INSTANT_BMC = "fencing.level_deadline=3s fencing.power_effect_max=3s fencing.provider_effect_max=3s"
+NO_BRAKES = "brakes.fences_per_10min_max=100"
+
+
+class Cluster:
+    def __init__(self, site: Site, nodes: list[str], first: str, policy: str = "") -> None:
+        """`nodes` are the servers that can run the instance. It starts on `first`, under `quick` with these changes."""
+        self.site = site
+        self.nodes = {name: site.servers[name] for name in nodes}
+        self._start_members()
+        if policy:
+            self.set_policy(policy)
+        self.hactl("apply -f -", "".join(map(self._node_document, self.nodes.values())))
+        for server in self.nodes.values():
+            self._join(server)
+        self.hactl("apply -f -", instance_document(first))
+        self.wait_until_protected()
+        self.hactl("arm --reason test")
+
+    def hactl(self, arguments: str, stdin: str = "", check: bool = True) -> str:
+        """Runs on the host, as on an operator's workstation."""
+        context = self.site.servers["n1"].root / "var/lib/ha/hactl.toml"
+        return output_of(["bash", "-c", f"{self.site.usr}/bin/hactl --context {context} {arguments}"], stdin, check)
+
+    def read(self, arguments: str) -> Any:
+        """Tries again during an election."""
+        return json.loads(until(f"`hactl {arguments}` answers", lambda: self.hactl(f"{arguments} -o json")))
+
+    def set_policy(self, changes: str) -> None:
+        self.hactl(f"policy set quick {changes} --reason test --force")
+
+    def node(self, name: str) -> Any:
+        return next(it for it in self.read("node list") if it["name"] == name)
+
+    def instance(self) -> Any:
+        [instance] = self.read("instance list")
+        return instance
+
+    def failovers(self) -> list[Any]:
+        """Oldest first."""
+        return sorted(self.read("failover list"), key=lambda it: it["id"])
+
+    def holder(self) -> Server:
+        return self.nodes[self.instance()["node"]]
+
+    def spares(self) -> list[Server]:
+        holder = self.holder()
+        return [it for it in self.nodes.values() if it is not holder]
+
+    def leader(self) -> Server:
+        leader = until("a leader", lambda: [it["id"] for it in self.read("member list")["members"] if it["leader"]])
+        return self.site.servers[f"n{leader[0]}"]
+
+    def move(self, to: Server) -> None:
+        self.hactl(f"instance move {INSTANCE} --to {to.name} --reason test --wait=80s")
+
+    def wait_until_protected(self) -> None:
+        """Until `hactl status` finds nothing wrong, and all nodes are on and healthy."""
+
+        def is_protected() -> bool:
+            status = json.loads(self.hactl("status -o json", check=False).partition("\nhactl:")[0] or "{}")
+            attention = [it for it in status.get("attention", ["no answer"]) if "disarmed" not in str(it)]
+            require(not attention, f"needs attention: {attention}")
+            self.hactl("coverage")
+            nodes = {it["name"]: (it["state_name"], it["verdict"], it["power"]) for it in self.read("node list")}
+            is_ready = all(it in (("active", "healthy", "on"), ("spare", "healthy", "on")) for it in nodes.values())
+            require(is_ready, f"nodes: {nodes}")
+            return True
+
+        until("the instance is protected", is_protected)
+
+    def wait_for_failover(self, count: int) -> Any:
+        """Until the last of so many failovers is done."""
+
+        def last() -> Any:
+            found = self.failovers()
+            if len(found) < count or found[-1]["phase"] != "done":
+                raise Failed(f"{len(found)} failovers, the last: {found[-1:]}")
+            return found
+
+        found = until(f"failover number {count} is done", last)
+        require(len(found) == count, f"{len(found) - count} failovers too many: {found[count - 1 :]}")
+        return found[-1]
+
+    def release(self, server: Server) -> None:
+        """Makes a fenced node a warm spare again."""
+        self.hactl(f"node release {server.name} --reason test --wait=80s")
+        if server.name not in MEMBERS:
+            self.hactl(f"node power on {server.name} --reason test --wait=80s")
+        until(f"{server.name} is powered on", server.is_on)
+        server.wait_for_boot()
+        self.wait_until_protected()
+
+    def _start_members(self) -> None:
+        first, *others = (self.site.servers[name] for name in MEMBERS)
+        first.run(f"ha-supervisord init --cluster test --host {first.address} --start")
+        for server in others:
+            bundle = first.run(f"ha-supervisord invite --id {MEMBERS[server.name]} --host {server.address}")
+            server.run("ha-supervisord join --start", bundle)
+
+    def _node_document(self, server: Server) -> str:
+        bmc = self.site.bmcs[server.name]
+        login = f'user = "{USER}", password = "{PASSWORD}", cipher_suite = 3'
+        return f"""[[node]]
+            name = "{server.name}"
+            {f"member = {MEMBERS[server.name]}" if server.name in MEMBERS else ""}
+            identity = {{ guid = "{bmc.guid}" }}
+            probe = {{ icmp = "{server.address}" }}
+            fencing = [{{ driver = "ipmi", address = "{bmc.address}", {login} }}]\n"""
+
+    def _join(self, server: Server) -> None:
+        [command] = re.findall("ha-agent join .*", self.hactl(f"node join-code {server.name}"))
+        # A container has no SMBIOS UUID. The interval is that of the other benchmarks of `quick`.
+        server.run(f"""{command} --uuid none --allow-unit {UNIT} --allow-path {MOUNT_POINT}
+            sed -i '1i interval = "100ms"' /etc/ha-agent/agent.toml; systemctl restart ha-agent""")
+
+
+def instance_document(node: str) -> str:
+    return f"""[[provider]]
+        name = "san"
+        kind = "shared"
+        volumes.data = {{ wwid = "naa.{WWID}" }}
+
+        [[instance]]
+        name = "{INSTANCE}"
+        node = "{node}"
+        policy = "quick"
+        volumes = [{{ provider = "san", volume = "data" }}]
+        mounts = [{{ volume = "data", path = "{MOUNT_POINT}", type = "ext4" }}]
+        addresses = [{{ address = "{SERVICE_ADDRESS}/24" }}]
+        units = ["{UNIT}"]
+        check = {{ tcp = 5432 }}\n"""
