@@ -44,7 +44,7 @@ bench-scale: build ## Measure CPU, memory and detection time with many nodes (NO
 	@target/release/demo --bench-scale $(NODES) $(if $(PROGRAMS),--programs "$(PROGRAMS)")
 
 .PHONY: bench-peers
-bench-peers: $(if $(PROGRAMS),,build) ## Measure beside Pacemaker, IPMI tools, etcd and a bare UDP loop (root; RUNS=10; PART=failover|power|commit|heartbeats)
+bench-peers: $(if $(PROGRAMS),,build) ## Measure beside Pacemaker, IPMI tools, etcd and a bare UDP loop (root; RUNS=10; PART=failover|service|power|commit|heartbeats)
 	@NODES=$(NODES) chaos-tests/peers/run "$(or $(PROGRAMS),target/release)" $(RUNS) $(PART)
 
 build: ## Build everything that runs, optimised
@@ -61,6 +61,13 @@ test-console: programs ## The web console in Chromium, with real members; screen
 
 bench-console: $(if $(PROGRAMS),,build) ## Measure the web console's first paint, delay and search (PROGRAMS=DIR: of another build)
 	@PROGRAMS="$(or $(PROGRAMS),target/release)" RUNS=$(RUNS) node chaos-tests/console/bench.mjs
+
+.PHONY: test-service soak-service
+test-service: $(if $(PROGRAMS),,programs) ## Fail PostgreSQL over between containers under systemd (root; otherwise SKIPPED; ONLY="hang drain"; PROGRAMS=DIR)
+	@.ci/timed $@ chaos-tests/service/run "$(or $(PROGRAMS),target/debug)" test $(ONLY)
+
+soak-service: $(if $(PROGRAMS),,build) ## Fail it over again and again: no committed row lost, never two holders (root; FAILOVERS=30; PROGRAMS=DIR)
+	@chaos-tests/service/run "$(or $(PROGRAMS),target/release)" soak $(FAILOVERS)
 
 test-chaos: build ## Break the real programs (root; otherwise SKIPPED): 20 scenarios; SOAK=1h: by chance, as long (SEED=n)
 	@.ci/chaos-tools

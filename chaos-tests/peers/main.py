@@ -2,6 +2,7 @@
 
 import math
 import os
+import signal
 import sys
 import time
 from collections.abc import Sequence
@@ -10,6 +11,7 @@ from statistics import median
 import commit
 import failover
 import heartbeats
+import postgres
 import power
 from common import find, run
 
@@ -30,8 +32,12 @@ def main(runs: int, nodes: int, only: str) -> None:
     began, load = time.monotonic(), os.getloadavg()[0]
     run("ip link set lo up")
     run("mount -t tmpfs tmpfs /run")
+    # The servers of `service` have cgroups on the host, which must be removed after a signal too.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    notes: list[str] = []
     parts = {
         "failover": failover.rows(runs),
+        "service": postgres.rows(runs, notes),
         "power": power.rows(runs),
         "commit": commit.rows(runs),
         "heartbeats": heartbeats.rows(nodes),
@@ -41,6 +47,8 @@ def main(runs: int, nodes: int, only: str) -> None:
         for what, unit, ours, peer, theirs in parts[name]:
             ratio = number(median(ours) / median(theirs))
             print(f"| {what} | {spread(ours, unit)} | {peer} | {spread(theirs, unit)} | {ratio} |")
+    if notes:
+        print("", *notes, sep="\n")
     cpu = find(r"Model name: +(.*)", run("env LC_ALL=C lscpu"))
     print(f"\nMedian (range, samples). {len(os.sched_getaffinity(0))} cores, {cpu}, Linux {os.uname().release}.")
     print(f"Load average at the start: {load:.1f}. Duration: {time.monotonic() - began:.0f} s.")

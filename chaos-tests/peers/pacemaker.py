@@ -48,11 +48,16 @@ def failover(settings: Settings) -> tuple[float, float]:
         hung = time.time()
         until("the service to move", service(spare).exists)
         started = service(spare).stat().st_mtime
-        left = find(r"^(\w+ +\d+ [\d:.]+) .*A new membership.* left:", Path(f"{dc}/log/corosync.log").read_text())
-        detected = datetime.strptime(f"{datetime.now().year} {left}", "%Y %b %d %H:%M:%S.%f").timestamp()
+        detected = left_at(Path(f"{dc}/log/corosync.log"))
         if not hung < detected < rack.when("node-1 is off") < started:
             raise Failed("Pacemaker did not detect, fence and restart in that order; rerun with less load")
         return detected - hung, started - hung
+
+
+def left_at(corosync_log: Path) -> float:
+    """The Unix time of the first membership that a node has left."""
+    left = find(r"^(\w+ +\d+ [\d:.]+) .*A new membership.* left:", corosync_log.read_text())
+    return datetime.strptime(f"{datetime.now().year} {left}", "%Y %b %d %H:%M:%S.%f").timestamp()
 
 
 def log(node: str) -> str:

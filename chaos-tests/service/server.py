@@ -64,7 +64,7 @@ class Server:
             # The network namespace outlives a server that shuts down, and would go on answering pings.
             boot = f"""{enter} systemd-nspawn --boot --keep-unit --register=no --resolv-conf=off --timezone=off \
                 --link-journal=no --console=read-only --machine {name} --directory {self.root} --bind {self.disk.path} \
-                --network-namespace-path /run/netns/{name} &>> {self.dir}/console.log
+                --network-namespace-path /run/netns/{name} --capability CAP_NET_ADMIN &>> {self.dir}/console.log
                 ip link set {name} down"""
             self._container = subprocess.Popen(["bash", "-c", boot], stdin=subprocess.DEVNULL, start_new_session=True)
             self.init = until(f"{name} starts (see {self.dir}/console.log)", self._find_init, every=0.02)
