@@ -84,7 +84,7 @@ def rows(runs: int, notes: list[str]) -> Rows:
 
 
 def ours(site: Site, client: Client) -> Times:
-    cluster = Cluster(site, list(MEMBERS), "n2")
+    cluster = Cluster(site, list(MEMBERS), "n2", policy=None)
     if cluster.leader() is cluster.holder():
         cluster.move(cluster.spares()[0])
         cluster.wait_until_protected()

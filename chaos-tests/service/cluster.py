@@ -2,6 +2,7 @@
 
 import json
 import re
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from .bmc import PASSWORD, USER
@@ -19,16 +20,21 @@ NO_BRAKES = "brakes.fences_per_10min_max=100"
 
 
 class Cluster:
-    def __init__(self, site: Site, nodes: list[str], first: str, policy: str = "") -> None:
-        """`nodes` are the servers that can run the instance. It starts on `first`, under `quick` with these changes."""
+    def __init__(self, site: Site, nodes: list[str], first: str, policy: str | None) -> None:
+        """`nodes` are the servers that can run the instance. It starts on `first`.
+
+        `policy` has changes to `quick`, beside `INSTANT_BMC` and `NO_BRAKES`. `None` leaves all policies as they are.
+        """
         self.site = site
         self.nodes = {name: site.servers[name] for name in nodes}
         self._start_members()
-        if policy:
-            self.set_policy(policy)
+        if policy is not None:
+            self.set_policy(f"{INSTANT_BMC} {NO_BRAKES} {policy}")
+            # A node without an instance is under this one.
+            self.hactl(f"policy set cautious {INSTANT_BMC} --reason test")
         self.hactl("apply -f -", "".join(map(self._node_document, self.nodes.values())))
-        for server in self.nodes.values():
-            self._join(server)
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(self._join, self.nodes.values()))
         self.hactl("apply -f -", instance_document(first))
         self.wait_until_protected()
         self.hactl("arm --reason test")

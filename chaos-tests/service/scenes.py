@@ -140,6 +140,7 @@ def a_cold_spare_is_powered_on(trial: Trial) -> None:
     old, warm = trial.check(), [it for it in cluster.spares() if it is not cold]
     cluster.hactl(f"node power off {cold.name} --reason test --yes {cold.name} --wait=80s")
     require(not cold.is_on(), "the spare is still on")
+    until("the cluster has read its power", lambda: cluster.node(cold.name)["power"] == "off")
     cluster.hactl(f"spare drill {cold.name} --wait=80s")
     for spare in warm:
         cluster.hactl(f"node cordon {spare.name}")

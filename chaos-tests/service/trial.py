@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
 from .client import Client
-from .cluster import INSTANT_BMC, NO_BRAKES, Cluster
+from .cluster import Cluster
 from .commands import Failed, require
 from .server import Server
 from .site import Site
@@ -73,7 +73,7 @@ class Trial:
 def trial(site: Site, nodes: list[str], policy: str) -> Iterator[Trial]:
     with closing(Watcher(site.servers.values())) as watcher, closing(Client()) as client:
         watcher.start()
-        cluster = Cluster(site, nodes, "n2", f"{INSTANT_BMC} {NO_BRAKES} {policy}")
+        cluster = Cluster(site, nodes, "n2", policy)
         try:
             yield Trial(site, cluster, client, watcher)
         except Failed:
