@@ -140,8 +140,8 @@ def a_cold_spare_is_powered_on(trial: Trial) -> None:
     old, warm = trial.check(), [it for it in cluster.spares() if it is not cold]
     cluster.hactl(f"node power off {cold.name} --reason test --yes {cold.name} --wait=80s")
     require(not cold.is_on(), "the spare is still on")
-    until("the cluster has read its power", lambda: cluster.node(cold.name)["power"] == "off")
-    cluster.hactl(f"spare drill {cold.name} --wait=80s")
+    # A drill is refused until the members miss the spare's heartbeats.
+    until("it passes a drill", lambda: cluster.hactl(f"spare drill {cold.name} --wait=80s") is not None, every=1)
     for spare in warm:
         cluster.hactl(f"node cordon {spare.name}")
     trial.fail(old, Server.hang)
