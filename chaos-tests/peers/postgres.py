@@ -14,7 +14,7 @@ from statistics import median
 
 from service.bmc import PASSWORD, USER
 from service.client import SERVICE_ADDRESS, Client, query
-from service.cluster import MEMBERS, Cluster
+from service.cluster import BENCHMARK, MEMBERS, Cluster
 from service.commands import until
 from service.disk import DEVICE
 from service.server import Server
@@ -84,7 +84,7 @@ def rows(runs: int, notes: list[str]) -> Rows:
 
 
 def ours(site: Site, client: Client) -> Times:
-    cluster = Cluster(site, list(MEMBERS), "n2", policy=None)
+    cluster = Cluster(site, list(MEMBERS), BENCHMARK)
     if cluster.leader() is cluster.holder():
         cluster.move(cluster.spares()[0])
         cluster.wait_until_protected()

@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 
 from . import scenes
+from .cluster import SOAK, TEST
 from .commands import require, shell
 from .site import REPOSITORY, Site, stage_programs
 from .soak import soak
@@ -15,8 +16,6 @@ from .trial import trial
 WORK = Path("/run/service")
 LOGS = REPOSITORY / "target/test-service"
 FOUR_NODES = ["n1", "n2", "n3", "n4"]
-# Under `quick`, a loaded host would get healthy servers fenced.
-PATIENT = "detection.suspect_after=2s detection.gray_after=30s"
 
 
 def test(usr: Path, names: list[str]) -> None:
@@ -29,7 +28,7 @@ def test(usr: Path, names: list[str]) -> None:
             continue
         with Site(count, usr, WORK, LOGS / f"{len(nodes)}-nodes") as site:
             scenes.the_watcher_sees_two_holders(site)
-            with trial(site, nodes, PATIENT) as running:
+            with trial(site, nodes, TEST) as running:
                 for scene in chosen:
                     began = time.monotonic()
                     print(f"{scene.__name__.replace('_', ' ')} ... ", end="")
@@ -43,12 +42,12 @@ def main(programs: str, mode: str, *more: str) -> None:
     require(os.getpid() == 1, "this needs its own namespaces; start it with chaos-tests/service/run")
     # The cgroups are the host's, so they must be removed after a signal too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK}; rm -rf {LOGS}")
+    shell(f"ip link set lo up; mount -t tmpfs -o mode=755 none /run; mkdir {WORK}")
     usr = stage_programs(Path(programs), WORK / "usr")
     if mode == "test":
         test(usr, list(more))
     else:
-        with Site(4, usr, WORK, LOGS / "soak") as site, trial(site, FOUR_NODES, "") as running:
+        with Site(4, usr, WORK, LOGS / "soak") as site, trial(site, FOUR_NODES, SOAK) as running:
             soak(running, int(more[0]))
 
 

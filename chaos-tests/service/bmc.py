@@ -1,5 +1,6 @@
 """A server's BMC: ipmi_sim, with a record of the commands that it gets."""
 
+import os
 import time
 from dataclasses import dataclass
 from typing import cast
@@ -28,9 +29,8 @@ class Bmc(machines.Bmc):
 
     def serve(self) -> None:
         server = self.server
-        while True:
-            asked, answer = (server.dir / "ask").read_text().strip(), ""
-            received = time.time()
+        while asked := (server.dir / "ask").read_text().strip():
+            answer, received = "", time.time()
             with server.power:
                 if asked == "get power":
                     answer = f"power:{server.is_on():d}\n"
@@ -45,4 +45,6 @@ class Bmc(machines.Bmc):
     def close(self) -> None:
         self.process.kill()
         self.process.wait()
+        # An empty question ends `serve`.
+        os.close(os.open(self.server.dir / "ask", os.O_RDWR))
         shell(f"ip address delete {self.address}/32 dev lo")

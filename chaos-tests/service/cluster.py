@@ -3,6 +3,7 @@
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from typing import Any
 
 from .bmc import PASSWORD, USER
@@ -14,28 +15,45 @@ from .site import MOUNT_POINT, UNIT, Site
 
 MEMBERS = {"n1": 1, "n2": 2, "n3": 3}
 INSTANCE = "orders"
+START_MEMBER = "systemctl enable --no-reload --now ha-supervisord"
 # These BMCs act at once, so no power command can have a late effect. A release and a new leader wait that long for one.
 INSTANT_BMC = "fencing.level_deadline=5s fencing.power_effect_max=5s fencing.provider_effect_max=5s"
 NO_BRAKES = "brakes.fences_per_10min_max=100"
 
 
-class Cluster:
-    def __init__(self, site: Site, nodes: list[str], first: str, policy: str | None) -> None:
-        """`nodes` are the servers that can run the instance. It starts on `first`.
+@dataclass
+class Settings:
+    # Changes to the policies `quick`, which the instance has, and `cautious`, which applies to nodes without one.
+    policy: str = ""
+    # The members' section [raft].
+    raft: str = ""
+    # That of the other benchmarks of `quick`.
+    heartbeat: str = "100ms"
 
-        `policy` has changes to `quick`, beside `INSTANT_BMC` and `NO_BRAKES`. `None` leaves all policies as they are.
-        """
-        self.site = site
+
+BENCHMARK = Settings()
+SOAK = Settings(f"{INSTANT_BMC} {NO_BRAKES}")
+# With the usual timeouts, a loaded host would get healthy servers fenced and leaders replaced.
+TEST = Settings(
+    f"{SOAK.policy} detection.suspect_after=2s detection.gray_after=30s",
+    'heartbeat = "200ms"\nelection_min = "1s"\nelection_max = "1500ms"',
+    "250ms",
+)
+
+
+class Cluster:
+    def __init__(self, site: Site, nodes: list[str], settings: Settings) -> None:
+        """`nodes` are the servers that can run the instance. It starts on n2."""
+        self.site, self.settings = site, settings
         self.nodes = {name: site.servers[name] for name in nodes}
         self._start_members()
-        if policy is not None:
-            self.set_policy(f"{INSTANT_BMC} {NO_BRAKES} {policy}")
-            # A node without an instance is under this one.
-            self.hactl(f"policy set cautious {INSTANT_BMC} --reason test")
+        if settings.policy:
+            self.set_policy(settings.policy)
+            self.hactl(f"policy set cautious {settings.policy} --reason test")
         self.hactl("apply -f -", "".join(map(self._node_document, self.nodes.values())))
         with ThreadPoolExecutor() as pool:
             list(pool.map(self._join, self.nodes.values()))
-        self.hactl("apply -f -", instance_document(first))
+        self.hactl("apply -f -", instance_document("n2"))
         self.wait_until_protected()
         self.hactl("arm --reason test")
 
@@ -116,10 +134,13 @@ class Cluster:
 
     def _start_members(self) -> None:
         first, *others = (self.site.servers[name] for name in MEMBERS)
-        first.run(f"ha-supervisord init --cluster test --host {first.address} --start")
+        raft, append = f"\n[raft]\n{self.settings.raft}\n", "cat >> /var/lib/ha/config.toml"
+        first.run(f"ha-supervisord init --cluster test --host {first.address}; {append}; {START_MEMBER}", raft)
         for server in others:
-            bundle = first.run(f"ha-supervisord invite --id {MEMBERS[server.name]} --host {server.address}")
-            server.run("ha-supervisord join --start", bundle)
+            number, host = MEMBERS[server.name], server.address
+            server.run("ha-supervisord join", first.run(f"ha-supervisord invite --id {number} --host {host}"))
+            server.run(f"{append}; {START_MEMBER}", raft)
+            self.hactl(f"member add {number} --member-addr {host}:7101 --api-addr {host}:7201 --wait=80s")
 
     def _node_document(self, server: Server) -> str:
         bmc = self.site.bmcs[server.name]
@@ -133,9 +154,9 @@ class Cluster:
 
     def _join(self, server: Server) -> None:
         [command] = re.findall("ha-agent join .*", self.hactl(f"node join-code {server.name}"))
-        # A container has no SMBIOS UUID. The interval is that of the other benchmarks of `quick`.
+        # A container has no SMBIOS UUID.
         server.run(f"""{command} --uuid none --allow-unit {UNIT} --allow-path {MOUNT_POINT}
-            sed -i '1i interval = "100ms"' /etc/ha-agent/agent.toml; systemctl restart ha-agent""")
+            sed -i '1i interval = "{self.settings.heartbeat}"' /etc/ha-agent/agent.toml; systemctl restart ha-agent""")
 
 
 def instance_document(node: str) -> str:

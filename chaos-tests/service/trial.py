@@ -6,7 +6,7 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass
 
 from .client import Client
-from .cluster import Cluster
+from .cluster import Cluster, Settings
 from .commands import Failed, require
 from .server import Server
 from .site import Site
@@ -70,10 +70,10 @@ class Trial:
 
 
 @contextmanager
-def trial(site: Site, nodes: list[str], policy: str) -> Iterator[Trial]:
+def trial(site: Site, nodes: list[str], settings: Settings) -> Iterator[Trial]:
     with closing(Watcher(site.servers.values())) as watcher, closing(Client()) as client:
         watcher.start()
-        cluster = Cluster(site, nodes, "n2", policy)
+        cluster = Cluster(site, nodes, settings)
         try:
             yield Trial(site, cluster, client, watcher)
         except Failed:
