@@ -131,3 +131,82 @@ fn probed(node: &Node) -> impl Iterator<Item = IpAddr> {
     let tcp = node.probe.tcp.as_ref().and_then(|it| it.parse::<SocketAddr>().ok()).map(|it| it.ip());
     tcp.into_iter().chain(node.probe.icmp.as_ref().and_then(|it| it.parse().ok()))
 }
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::command::{Command, Proposal};
+    use vocabulary::{Level, LogIndex, Wall};
+
+    pub(crate) const SITE: &str = r#"
+        provider = [{ name = "nas", kind = "shared", volumes = { a.url = "nfs://nas/a", b.wwid = "naa.6001405aabbccdde" } }]
+        node = [{ name = "n1", probe.icmp = "192.0.2.1", member = 1 }, { name = "n2", links.lan = "bond0" }, { name = "n3" }]
+        [[instance]]
+        name = "db"
+        node = "n1"
+        volumes = [{ provider = "nas", volume = "a" }]
+        mounts = [{ volume = "a", path = "/srv" }]
+        addresses = [{ address = "192.0.2.50/24", link = "lan" }]
+    "#;
+
+    pub(crate) fn apply(state: &mut ClusterState, command: Command) -> Result<(), String> {
+        let proposal = Proposal { at: Wall(0), by: "test".to_owned(), command };
+        state.apply(LogIndex(state.applied.0 + 1), &proposal).map(drop).map_err(|why| why.to_string())
+    }
+
+    pub(crate) fn describe(text: &str) -> Command {
+        Command::Describe(Box::new(toml::from_str(text).unwrap()))
+    }
+
+    pub(crate) fn site(text: &str) -> Result<ClusterState, String> {
+        let mut state = ClusterState { level: Level::SERVICES, ..ClusterState::default() };
+        apply(&mut state, describe(text)).map(|()| state)
+    }
+
+    #[test]
+    fn an_unsafe_description_is_refused_with_the_reason() {
+        site(SITE).unwrap();
+        let web = |keys| format!("{SITE}\n[[instance]]\nname = 'web'\nnode = 'n2'\n{keys}");
+        for (text, why) in [
+            (web("addresses = [{ address = '192.0.2.50/25' }]"), "192.0.2.50 is claimed by both"),
+            (web("addresses = [{ address = '192.0.2.1/24' }]"), "the probe of node/n1"),
+            (web("check.tcp = 80"), "`check` needs"),
+            (web("mounts = [{ volume = 'b', path = '/b' }]"), "not among its `volumes`"),
+            (web("volumes = [{ provider = 'nas', volume = 'c' }]"), "has no volume c"),
+            (
+                web("units = ['a.service']\nvolumes = [{ provider = 'nas', volume = 'b' }]"),
+                "no entry in `mounts`",
+            ),
+            (web("units = ['a.service']\nboot = { provider = 'nas', image = 'a' }"), "remove `boot`"),
+            (web("member = 1\nvolumes = [{ provider = 'nas', volume = 'b' }]"), "already runs on n1"),
+            (SITE.replace("links.lan = \"bond0\"", "member = 1"), "already runs on n1"),
+            (
+                SITE.replace("a.url = \"nfs://nas/a\"", "a.wwid = '0x6001405AABBCCDDE'"),
+                "WWID 6001405aabbccdde is claimed",
+            ),
+        ] {
+            let refusal = site(&text).unwrap_err();
+            assert!(refusal.contains(why), "{why}: {refusal}");
+        }
+    }
+
+    #[test]
+    fn level_2_takes_nothing_that_its_members_cannot_read() {
+        let mut state = ClusterState { level: Level::PROOFS, ..ClusterState::default() };
+        for text in [
+            "provider = [{ name = 'nas', kind = 'shared', volumes = {} }]",
+            "node = [{ name = 'n1', member = 1 }]",
+            "node = [{ name = 'n1', links.lan = 'eth0' }]",
+            "node = [{ name = 'n1' }]\ninstance = [{ name = 'a', node = 'n1', units = ['a.service'] }]",
+        ] {
+            let piece = Command::Piece {
+                after: None,
+                documents: std::sync::Arc::new(toml::from_str(text).unwrap()),
+                last: false,
+            };
+            for command in [describe(text), piece] {
+                assert!(apply(&mut state, command).unwrap_err().contains("needs cluster level 3"), "{text}");
+            }
+        }
+    }
+}

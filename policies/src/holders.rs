@@ -138,7 +138,8 @@ impl ClusterState {
         let stage = |status: &HolderStatus| status.holding.as_ref().map(|it| (it.epoch, it.state.word()));
         let since =
             old.as_ref().filter(|old| stage(&old.status) == stage(status)).map_or(story.at, |old| old.since);
-        record.holder = Some(Box::new(HolderRecord { status: status.clone(), since, is_silent: false }));
+        let in_maintenance = record.maintenance.is_some();
+        record.holder = Some(Box::new(HolderRecord { status: status.clone(), since, is_silent: false, in_maintenance }));
         record.leftovers = record.leftovers_after(seen, status.holding.as_ref());
         let was = |wanted: &str| {
             old.as_ref().filter(|old| stage(&old.status).is_some_and(|(_, word)| word == wanted))
@@ -282,5 +283,69 @@ fn tell_changes(story: &mut Story, node: &NodeId, old: Option<&HolderRecord>, ne
             let values = json!({ "node": node, "instance": instance, "lacks": lacks });
             story.tell(&[node_key(node)], "spare_checked", values, text);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::{Command, Step};
+    use crate::describe_service::tests::{SITE, apply, describe, site};
+
+    fn report(state: &mut ClusterState, node: &str, status: &HolderStatus) -> HolderOrder {
+        let (node, seen): (NodeId, _) = (node.parse().unwrap(), state.applied);
+        let step = Step::Holder { node: node.clone(), seen, status: Box::new(status.clone()) };
+        apply(state, Command::Lead { leader: LeaderEpoch(0), step }).unwrap();
+        state.holder_order(&node, status)
+    }
+
+    fn holds(epoch: u64) -> HolderStatus {
+        let holding = Holding {
+            instance: "db".parse().unwrap(),
+            epoch: Epoch(epoch),
+            volumes: [Volume { provider: "nas".parse().unwrap(), volume: "a".parse().unwrap() }].into(),
+            addresses: ["192.0.2.50".parse().unwrap()].into(),
+            reached: Some(Milestone::UnitsStarted),
+            state: ServiceState::Running,
+            owners: Owners { users: [("postgres".to_owned(), 101)].into(), ..Owners::default() },
+            warnings: vec![],
+        };
+        HolderStatus { holding: Some(holding), ..HolderStatus::default() }
+    }
+
+    #[test]
+    fn a_spare_is_told_its_own_link_and_the_owners_of_the_active_node() {
+        let mut state = site(SITE).unwrap();
+        assert!(matches!(report(&mut state, "n1", &holds(1)), HolderOrder::Hold(_)));
+        let HolderOrder::Release { token: None, prepare } =
+            report(&mut state, "n2", &HolderStatus::default())
+        else {
+            panic!("a spare holds nothing");
+        };
+        assert_eq!(prepare[0].addresses[0].link.as_ref().unwrap().as_str(), "bond0");
+        assert_eq!(prepare[0].owners.users["postgres"], 101);
+    }
+
+    #[test]
+    fn a_placement_that_the_state_has_forgotten_is_neither_stopped_nor_doubled() {
+        let mut state = site(SITE).unwrap();
+        assert!(state.is_behind(&holds(2)));
+        assert!(matches!(report(&mut state, "n2", &holds(2)), HolderOrder::Wait { .. }));
+        assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Wait { .. }));
+        // An operator arms the old state as it is: the other node lets go first.
+        apply(&mut state, Command::Distrust { reason: "old".to_owned() }).unwrap();
+        apply(&mut state, Command::Arm { reason: "checked".to_owned() }).unwrap();
+        assert!(matches!(report(&mut state, "n2", &holds(2)), HolderOrder::Release { .. }));
+        assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Wait { .. }));
+        report(&mut state, "n2", &HolderStatus::default());
+        assert!(matches!(report(&mut state, "n1", &HolderStatus::default()), HolderOrder::Hold(_)));
+    }
+
+    #[test]
+    fn a_mounted_volume_cannot_be_pointed_elsewhere() {
+        let (mut state, moved) = (site(SITE).unwrap(), describe(&SITE.replace("nas/a", "nas/other")));
+        apply(&mut state.clone(), moved.clone()).unwrap();
+        report(&mut state, "n1", &holds(1));
+        assert!(apply(&mut state, moved).unwrap_err().contains("n1 has its volume a mounted"));
     }
 }

@@ -297,13 +297,13 @@ pub const KEYS: &[Key] = &[
         Kind::Word,
         "provider for new copies of disks; unset: the only one of kind `iscsi` or `openstack`",
     ),
-    key(
+    optional(
         "services.restarts_max",
         Kind::Count,
         "restarts of a failed service in place before it is alerted; unset: `3`",
     ),
-    key("services.restarts_within", Kind::Time, "period in which those restarts count; unset: `10m`"),
-    key("services.start_max", Kind::Time, "time until a starting service must answer; unset: `1h`"),
+    optional("services.restarts_within", Kind::Time, "period in which those restarts count; unset: `10m`"),
+    optional("services.start_max", Kind::Time, "time until a starting service must answer; unset: `1h`"),
     key("services.move", Kind::Truth, "move a service once if restarts do not help; unset: `false`"),
     key(
         "services.power_on",

@@ -227,6 +227,12 @@ impl<'a> Desk<'a> {
         let rollback = self.state.rollback(record)?;
         let shutdown = shutdown(record, from, &cause, &policy.policy);
         gates.extend(rollback.as_ref().map(|it| Gate { name: "data".to_owned(), found: it.to_string() }));
+        if let Some(epoch) = self.state.expected_epoch(from).filter(|_| cause == Cause::GrayTooLong) {
+            let found = format!(
+                "its holder is silent, so only heartbeats in epoch {epoch} would show that it still runs"
+            );
+            gates.push(Gate { name: "service".to_owned(), found });
+        }
         let kexecs = self.state.kexecs(instance, &policy.policy);
         let wish = Wish { instance, spares: &policy.policy.spares, from, kexecs };
         // Once the node has failed, any spare is better than none.
@@ -345,8 +351,8 @@ impl<'a> Desk<'a> {
                 Some((action, limit)) => self.take_within(plan, policy, &action, limit, wishes),
                 None => self.fence(plan, policy, wishes),
             },
-            Phase::Moving | Phase::Starting if let Some(node) = self.second_writer(plan) => {
-                wishes.wait(Subject::Plan(plan.id), Waiting::OldNodeOn { node });
+            Phase::Moving | Phase::Starting if let Some(why) = self.second_writer(plan) => {
+                wishes.wait(Subject::Plan(plan.id), why);
             }
             // Isolation does not back the power reading up here: the node gets its volumes back.
             Phase::Moving

@@ -329,31 +329,23 @@ impl LocalDisks {
 }
 
 /// The services of held instances (`docs/services.md`).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Services {
     /// Restarts in place within `restarts_within`. Lower: one crash needs a human. Higher: a crash loop is reported later.
-    pub restarts_max: u32,
-    pub restarts_within: Millis,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarts_max: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restarts_within: Option<Millis>,
     /// How long a service may take until it first answers. Lower: a long recovery counts as a failure.
-    pub start_max: Millis,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub start_max: Option<Millis>,
     /// Move a service that restarts do not help, once.
-    #[serde(rename = "move")]
+    #[serde(rename = "move", skip_serializing_if = "std::ops::Not::not")]
     pub moves: bool,
     /// After a power cut, power on the nodes that ran before.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub power_on: bool,
-}
-
-impl Default for Services {
-    fn default() -> Self {
-        Services {
-            restarts_max: 3,
-            restarts_within: Millis::secs(10 * 60),
-            start_max: Millis::secs(3_600),
-            moves: false,
-            power_on: false,
-        }
-    }
 }
 
 impl Services {
@@ -362,8 +354,11 @@ impl Services {
     }
 
     pub(crate) fn supervision(&self) -> Supervision {
-        let Services { restarts_max, restarts_within, start_max, .. } = *self;
-        Supervision { restarts_max, restarts_within, start_max }
+        Supervision {
+            restarts_max: self.restarts_max.unwrap_or(3),
+            restarts_within: self.restarts_within.unwrap_or(Millis::secs(10 * 60)),
+            start_max: self.start_max.unwrap_or(Millis::secs(3_600)),
+        }
     }
 }
 
@@ -483,6 +478,7 @@ impl Policy {
         let time = |limit: Millis| (limit.to_string(), limit.0);
         let number = |limit: u32| (limit.to_string(), u64::from(limit));
         let rounds = self.disks.loss_max.filter(|loss_max| *loss_max > Millis(0));
+        let services = self.services.supervision();
         let at_least = [
             (millis("detection.suspect_after", d.suspect_after), time(SUSPECT_AFTER_MIN)),
             (
@@ -569,9 +565,9 @@ impl Policy {
                 millis("spares.drill_every", self.spares.drill_every.unwrap_or_else(a_week)),
                 time(Millis::secs(3_600)),
             ),
-            (number(RESTARTS_MAX), count("services.restarts_max", self.services.restarts_max)),
-            (millis("services.restarts_within", self.services.restarts_within), time(Millis::secs(1))),
-            (millis("services.start_max", self.services.start_max), time(Millis::secs(1))),
+            (number(RESTARTS_MAX), count("services.restarts_max", services.restarts_max)),
+            (millis("services.restarts_within", services.restarts_within), time(Millis::secs(1))),
+            (millis("services.start_max", services.start_max), time(Millis::secs(1))),
             (count("brakes.fences_in_flight_max", b.fences_in_flight_max), number(1)),
             (
                 count("brakes.fences_per_10min_max", b.fences_per_10min_max),

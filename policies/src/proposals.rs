@@ -1,8 +1,9 @@
 //! What this member has proposed and not yet heard the end of. Keeps one proposal on its way for each matter, and a
 //! pause after one that failed. Never proposes anything itself.
 
-use crate::command::{Command, Step, Topic};
+use crate::command::{Command, Owner, Step, Topic};
 use std::collections::{BTreeMap, BTreeSet};
+use vocabulary::Action;
 use vocabulary::words::*;
 
 /// Pause after a proposal that was lost or rejected. Lower: a log that takes nothing is asked in a busy loop. Higher: a
@@ -139,6 +140,11 @@ fn same_matter(a: &Command, b: &Command) -> bool {
             (Step::Begin(_) | Step::Replace { .. }, Step::Begin(_) | Step::Replace { .. }) => true,
             // One at a time, so that policies never begin two drills at once.
             (Step::Drill { .. }, Step::Drill { .. }) => true,
+            // One node at a time is powered on.
+            (
+                Step::Operate { owner: Owner::Node(_), action: Action::PowerOn { .. } },
+                Step::Operate { owner: Owner::Node(_), action: Action::PowerOn { .. } },
+            ) => true,
             (Step::Stick { plan: a, .. }, Step::Stick { plan: b, .. }) => a == b,
             (Step::Resolve { token: a, .. }, Step::Resolve { token: b, .. }) => a == b,
             (Step::Place { plan: a, .. }, Step::Place { plan: b, .. }) => a == b,

@@ -232,6 +232,7 @@ pub(crate) mod tests {
             rollback: None,
         };
         let mut plan = Plan {
+            milestones: vec![],
             id: PlanId(7),
             at: Wall(1),
             decision,

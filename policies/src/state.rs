@@ -202,6 +202,9 @@ pub struct HolderRecord {
     pub since: Wall,
     /// It has stopped reporting while its node sent heartbeats.
     pub is_silent: bool,
+    /// It was made in maintenance, where a holder restarts nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_maintenance: bool,
 }
 
 /// What a node may still have, and must give up (`leftovers.rs`).

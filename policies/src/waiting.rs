@@ -222,7 +222,7 @@ pub enum Waiting {
     QuarantinedButOn { node: NodeId },
     /// The old node may be running, and may still reach its volumes or networks; the failover pauses until it is off.
     OldNodeOn { node: NodeId },
-    /// A restore in place waits, because the old system would write onto the restored volumes.
+    /// The old node reads off, but is still heard; it would write to volumes that nothing else keeps from it.
     StillRunning { node: NodeId },
     /// The node is quarantined, and yet something beats under its name.
     QuarantinedButAlive { node: NodeId },

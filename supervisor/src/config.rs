@@ -166,7 +166,7 @@ pub struct Member {
     pub member_addr: String,
     /// `host:port` where operators and members reach its HTTPS API.
     pub api_addr: String,
-    /// `host:port` where agents send heartbeats (UDP).
+    /// `host:port` where agents send heartbeats (UDP), and holders ask for orders (TCP).
     pub heartbeat_addr: String,
     /// Where it listens for members, if not at `member_addr`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -23,6 +23,7 @@ pub mod expiry;
 pub mod files;
 pub mod flight;
 pub mod guid;
+pub mod holders;
 pub mod ingest;
 pub mod init;
 pub mod inspect;

@@ -33,12 +33,17 @@ impl Desk<'_> {
         }
     }
 
+    /// How long a node may still be reported alive after its power-off.
+    fn settles(&self, node: &NodeId) -> Millis {
+        let policy = self.state.policy_of_node(node);
+        let silence = policy.map_or(Millis(0), |(_, record)| record.policy.detection.suspect_after);
+        Millis(silence.0.saturating_mul(2))
+    }
+
     /// True if a fenced node is heard although it would have fallen silent by now.
     fn still_beats(&self, record: &NodeRecord, proof: &FenceProof) -> bool {
         let node = &record.node.name;
-        let policy = self.state.policy_of_node(node);
-        let silence = policy.map_or(Millis(0), |(_, record)| record.policy.detection.suspect_after);
-        let settles = Millis(silence.0.saturating_mul(2));
+        let settles = self.settles(node);
         self.sights.heard_in(node).is_some()
             && !fenced_by(record, proof).any(|token| self.memory.ended_within(token, settles, self.now))
     }
@@ -58,7 +63,7 @@ impl Desk<'_> {
     /// A former node of the plan's instance that only power keeps from its volumes and networks, and that may be on. Here any
     /// sign counts, however old or soon after the fence: it only makes the failover wait. So a BMC that lies starts no second writer
     /// while any member hears the node.
-    pub(super) fn second_writer(&self, plan: &Plan) -> Option<NodeId> {
+    pub(super) fn second_writer(&self, plan: &Plan) -> Option<Waiting> {
         let earlier = self.state.plans.values().filter(|it| it.decision.instance == plan.decision.instance);
         let unisolated = earlier.filter(|it| it.proof.as_ref().is_some_and(FenceProof::holds_only_while_off));
         let may_run = |record: &&NodeRecord| {
@@ -68,7 +73,12 @@ impl Desk<'_> {
                 && (read_on || self.memory.is_heard(node, self.now) || is_being_cut(record))
         };
         let record = unisolated.filter_map(|it| self.state.nodes.get(&it.decision.from)).find(may_run)?;
-        Some(record.node.name.clone())
+        let node = record.node.name.clone();
+        // A node that was healthy is heard for a moment after its power-off.
+        let mut steps = plan.proof.iter().flat_map(FenceProof::rests_on);
+        let is_fading = steps.any(|token| self.memory.ended_within(token, self.settles(&node), self.now))
+            && self.memory.presence(&node, self.now).power == LastPower::Read(Power::Off);
+        Some(if is_fading { Waiting::StillRunning { node } } else { Waiting::OldNodeOn { node } })
     }
 
     /// A fence is for good: what is on again, by whomever, is switched off again. Disarming does not stop that where the node

@@ -2,15 +2,14 @@
 
 use super::{Desk, Wishes};
 use crate::plan::{Intent, Verdict};
-use crate::policy::Policy;
 use crate::state::{NodeRecord, NodeState};
 use crate::steps::errand::POWER_ON;
-use vocabulary::{Action, Bearing, Level, NodeId, Sight};
+use vocabulary::{Action, Bearing, NodeId, Sight};
 
 impl Desk<'_> {
     /// One node at a time, for the inrush current: members first, then by the instances' `start-order`, spares last.
     pub(super) fn power_on(&self, wishes: &mut Wishes) {
-        if self.state.level < Level::SERVICES || !self.state.armed.armed {
+        if !self.state.armed.armed {
             return;
         }
         let off = self.memory.off.iter().filter_map(|node| self.state.nodes.get(node));
@@ -20,9 +19,8 @@ impl Desk<'_> {
         };
         self.worked(self.state.nodes.len());
         let goes_first = |other: &NodeRecord| {
-            self.own_power_on(other).is_some_and(|on| {
-                on.end.is_none() || self.rank(other) < self.rank(next) && self.is_returning(&other.node.name)
-            })
+            self.own_power_on(other).is_some_and(|on| on.end.is_none())
+                || self.rank(other) < self.rank(next) && self.is_returning(&other.node.name)
         };
         if !self.state.nodes.values().any(goes_first) {
             self.run(&POWER_ON, next, wishes);
@@ -66,16 +64,8 @@ impl Desk<'_> {
     /// True for a node that ran before the members started, that none has heard since, and that the policy brings back.
     fn was_cut(&self, record: &NodeRecord) -> bool {
         let node = &record.node.name;
-        let powers_on = |policy: &Policy| policy.services.power_on;
-        let is_wanted = match self.state.instance_on(node) {
-            Some(placed) => self.state.policies.get(&placed.policy).is_some_and(|it| powers_on(&it.policy)),
-            None => {
-                (record.holder.is_some() || record.node.member.is_some())
-                    && self.state.policies.values().any(|it| powers_on(&it.policy))
-            }
-        };
         let mut sights = self.memory.fresh_sights(node, self.now).peekable();
-        is_wanted
+        self.state.powers_on_after_cut(record)
             && record.verdict != Verdict::Unknown
             && sights.peek().is_some()
             && sights.all(|sight| matches!(sight, Sight::Silent { never: true, .. }))

@@ -23,7 +23,10 @@ impl Desk<'_> {
             return self.take(plan, policy, action, wishes);
         };
         let (waited, max) = (self.memory.age(stop.token, self.now), (SHUT_DOWN.limit)(plan, policy));
-        let trouble = from.holding().and_then(|holding| holding.state.trouble()).map(str::to_owned);
+        let trouble = from.holding().and_then(|holding| {
+            let ServiceState::Stopping { trouble } = &holding.state else { return None };
+            trouble.clone()
+        });
         let node = from.node.name.clone();
         if waited < max && !matches!(from.verdict, Verdict::Failed(_)) {
             let trouble =
@@ -90,7 +93,7 @@ impl Desk<'_> {
             && record.instance.is_held()
             && from.holding_of(record).is_some()
             && from.has_failed_service()
-            && !from.has_silent_holder()
+            && from.holder.as_ref().is_some_and(|holder| !holder.is_silent && !holder.in_maintenance)
             && from.maintenance.is_none()
     }
 }

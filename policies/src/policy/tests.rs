@@ -27,6 +27,14 @@ fn the_list_of_keys_is_the_document() {
     policy.backups.kept = 3;
     policy.backups.every = Some(a_week());
     policy.disks = LocalDisks { loss_max: Some(Millis(0)), provider: Some("san".parse().unwrap()) };
+    let time = Some(a_week());
+    policy.services = Services {
+        restarts_max: Some(1),
+        restarts_within: time,
+        start_max: time,
+        moves: true,
+        power_on: true,
+    };
     policy.applies = Applies {
         tenants: ["acme".parse().unwrap()].into(),
         labels: [("tier".to_owned(), "gold".to_owned())].into(),

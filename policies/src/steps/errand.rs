@@ -4,9 +4,9 @@ use super::Admitted;
 use crate::apply::{node_key, not_there, wrong_state};
 use crate::command::{Owner, Rejected};
 use crate::policy::Policy;
-use crate::state::{ClusterState, NodeRecord, NodeState, Order};
+use crate::state::{ClusterState, NodeRecord, NodeState, Order, PolicyRecord};
+use vocabulary::Action;
 use vocabulary::words::*;
-use vocabulary::{Action, Level};
 
 /// How long one effect watches a node being cleaned; it takes minutes to hours, and the next one goes on watching. Lower: more entries
 /// in the log. Higher: a watch that hangs is noticed later.
@@ -122,10 +122,31 @@ fn only_on_order(_: &ClusterState, record: &NodeRecord, _: Wall) -> Result<Due, 
     Err(not_there("order for this operation on", &record.node.name))
 }
 
+impl ClusterState {
+    /// True if the policy brings the node back after a power cut. A spare follows any policy, if it runs a system of its own.
+    pub(crate) fn powers_on_after_cut(&self, record: &NodeRecord) -> bool {
+        let powers_on = |it: &PolicyRecord| it.policy.services.power_on;
+        match &record.state {
+            _ if record.maintenance.is_some() => false,
+            NodeState::Active { .. } => {
+                self.policy_of_node(&record.node.name).is_some_and(|(_, it)| powers_on(it))
+            }
+            NodeState::Spare => {
+                (record.holder.is_some() || record.node.member.is_some())
+                    && self.policies.values().any(powers_on)
+            }
+            NodeState::Reserved { .. }
+            | NodeState::Fencing { .. }
+            | NodeState::Quarantined { .. }
+            | NodeState::Cleaning { .. } => false,
+        }
+    }
+}
+
 /// What the state can tell of it; `planner/power_on.rs` decides.
 fn power_on(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<Due, Rejected> {
     let node = &record.node.name;
-    if state.level < Level::SERVICES {
+    if record.node.member.is_none() && !state.powers_on_after_cut(record) {
         return only_on_order(state, record, at);
     }
     state.no_plan_about(node)?;

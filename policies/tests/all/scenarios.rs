@@ -41,7 +41,11 @@ fn difference(expected: &str, found: &str) -> String {
 fn every_scenario_plays_as_written() {
     let update = env::var_os("UPDATE_EXPECT").is_some_and(|value| value == "1");
     let mut failures = vec![];
-    for file in files() {
+    let only = env::var("SCENARIOS").unwrap_or_default();
+    let is_chosen = |file: &PathBuf| only.split(',').any(|part| file.to_string_lossy().contains(part));
+    let chosen = Vec::from_iter(files().into_iter().filter(is_chosen));
+    assert!(!chosen.is_empty(), "no scenario has {only:?} in its name");
+    for file in chosen {
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let text = fs::read_to_string(&file).unwrap();
         let (script, expected) = split(&text);

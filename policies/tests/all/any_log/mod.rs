@@ -213,6 +213,8 @@ fn node(name_: &str, ports: usize) -> Node {
         console: false,
     };
     Node {
+        links: Default::default(),
+        member: None,
         name: name(name_),
         identity: Identity::default(),
         domains: Default::default(),
@@ -230,6 +232,10 @@ fn node(name_: &str, ports: usize) -> Node {
 
 fn instance(name_: &str, node: &str) -> Instance {
     Instance {
+        addresses: vec![],
+        mounts: vec![],
+        units: vec![],
+        check: None,
         name: name(name_),
         node: name(node),
         policy: Some(name("quick")),
@@ -564,7 +570,8 @@ fn nodes_and_instances_agree(state: &ClusterState) -> Result<(), String> {
 fn proof_comes_first(state: &ClusterState) -> Result<(), String> {
     for plan in state.plans.values() {
         let gives = |intent: &&Intent| match intent.action {
-            Action::ShutDown { .. }
+            Action::StopService { .. }
+            | Action::ShutDown { .. }
             | Action::Diagnose { .. }
             | Action::PowerOff { .. }
             | Action::Revoke { .. }
@@ -574,6 +581,7 @@ fn proof_comes_first(state: &ClusterState) -> Result<(), String> {
             | Action::MakeVolume { .. }
             | Action::Interrupt { .. } => false,
             Action::Restore { .. }
+            | Action::StartService { .. }
             | Action::Snapshot { .. }
             | Action::Attach { .. }
             | Action::OpenPort { .. }
@@ -585,7 +593,7 @@ fn proof_comes_first(state: &ClusterState) -> Result<(), String> {
             Phase::Reserved | Phase::Stopping | Phase::Fencing | Phase::Cancelled => {
                 plan.intents.iter().any(|i| gives(&i))
             }
-            Phase::Moving | Phase::Starting | Phase::Done | Phase::Replaced => true,
+            Phase::Moving | Phase::Starting | Phase::Done | Phase::Replaced | Phase::Failed => true,
         };
         holds!(!needs_proof || plan.proof.is_some(), "{} is {} without a proof", plan.id, plan.phase);
         let cancelled = plan.phase == Phase::Cancelled;

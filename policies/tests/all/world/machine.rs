@@ -1,6 +1,7 @@
 //! One machine of the world: power, operating system, BMC. Obeys what reaches it; knows nothing of plans.
 
 use super::Ending;
+use super::holder::Holder;
 use super::script::CLOUD;
 use policies::*;
 
@@ -52,6 +53,8 @@ pub(super) struct Machine {
     pub(super) paths: Vec<u8>,
     pub(super) gasp: Option<LastGasp>,
     pub(super) beaten: u64,
+    pub(super) holder: Option<Holder>,
+    pub(super) http_fails: bool,
 }
 
 impl Machine {
@@ -73,6 +76,8 @@ impl Machine {
             paths: vec![0, 1],
             gasp: None,
             beaten: 0,
+            holder: None,
+            http_fails: false,
         }
     }
 
@@ -94,7 +99,9 @@ impl Machine {
     pub(super) fn heartbeat(&self, now: u64) -> Heartbeat {
         let stalled = self.disk_stalled.map(|since| Millis(now - since));
         let (epoch, boot) = match self.has_agent {
-            true => (self.epoch, BootId(self.starts)),
+            true => {
+                (self.holder.as_ref().map_or(self.epoch, |it| it.epoch(self.starts)), BootId(self.starts))
+            }
             false => (Epoch(0), BootId(0)),
         };
         let write_age = Some(stalled.unwrap_or(Millis(0))).filter(|_| self.has_agent);
@@ -134,6 +141,8 @@ impl Machine {
             | Action::PowerOn { .. }
             | Action::Interrupt { .. } => true,
             Action::Revoke { .. }
+            | Action::StopService { .. }
+            | Action::StartService { .. }
             | Action::ClosePort { .. }
             | Action::Snapshot { .. }
             | Action::Attach { .. }
@@ -177,6 +186,8 @@ impl Machine {
             }
             Action::Diagnose { .. }
             | Action::PowerOn { .. }
+            | Action::StopService { .. }
+            | Action::StartService { .. }
             | Action::Revoke { .. }
             | Action::ClosePort { .. }
             | Action::Snapshot { .. }
@@ -228,6 +239,8 @@ impl Ending {
             Action::Clean { .. } => 20_000,
             Action::MakeVolume { .. }
             | Action::Restore { .. }
+            | Action::StopService { .. }
+            | Action::StartService { .. }
             | Action::Revoke { .. }
             | Action::ClosePort { .. }
             | Action::Snapshot { .. }
@@ -251,6 +264,8 @@ impl Ending {
             Action::PowerOn { .. } => Seen::On,
             Action::Interrupt { .. } => Seen::Accepted,
             Action::Revoke { .. }
+            | Action::StopService { .. }
+            | Action::StartService { .. }
             | Action::ClosePort { .. }
             | Action::Snapshot { .. }
             | Action::Attach { .. }

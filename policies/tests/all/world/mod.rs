@@ -2,6 +2,7 @@
 //! Why it exists: to play a scenario in milliseconds, always in the same way.
 //! What it never does: decide anything, or look into an engine; it knows only inputs, outputs and public reasons.
 
+mod holder;
 mod machine;
 mod script;
 
@@ -71,6 +72,7 @@ enum Event {
         outcome: Outcome,
     },
     FenceChecked(MemberId, NodeId),
+    HttpProbed(MemberId, NodeId),
     Booted(NodeId, u64),
     Elected(MemberId),
 }
@@ -220,7 +222,11 @@ impl World {
         for (id, runs) in members {
             if if runs { self.down_inside.remove(&id) } else { self.down_inside.insert(id) } {
                 let what = if runs { "restarts" } else { "dies" };
-                self.say("is", &format!("{id} {what} with its instance"));
+                let is_inside = self.truth.instances.values().any(|it| it.instance.member == Some(id));
+                self.say(
+                    "is",
+                    &format!("{id} {what} with its {}", if is_inside { "instance" } else { "node" }),
+                );
                 script::member(self, id, &[what])?;
             }
         }
@@ -244,6 +250,7 @@ impl World {
         for (node, beat) in beats {
             self.beat(&node, &beat);
         }
+        self.poll_holders();
         for (id, check) in std::mem::take(&mut self.checks) {
             let finding = self.finding(&check);
             self.feed(id, Input::Checked { check, finding });
@@ -322,6 +329,7 @@ impl World {
             Output::Ask(policies::Ask { node, count, interval, .. }) => {
                 self.after(u64::from(count) * interval.0, Event::Asked { to: id, node });
             }
+            Output::ProbeHttp { node, .. } => self.after(MESSAGE, Event::HttpProbed(id, node)),
             Output::Check { check, .. } => self.checks.push((id, check)),
             Output::CheckFence { node, .. } => self.after(30, Event::FenceChecked(id, node)),
             Output::ReadPower(at) => self.after(30, Event::PowerRead { to: id, node: at.node.name.clone() }),
@@ -372,6 +380,11 @@ impl World {
             Event::PowerRead { to, node } => {
                 let power = self.machines.get(&node).and_then(Machine::read_power);
                 self.feed(to, Input::PowerRead { node, power, took: Millis(0) });
+            }
+            Event::HttpProbed(to, node) => {
+                let answers =
+                    self.machines.get(&node).is_some_and(|it| it.kernel_answers() && !it.http_fails);
+                self.feed(to, Input::HttpProbed { node, answers });
             }
             Event::FenceChecked(to, node) => {
                 let levels = self

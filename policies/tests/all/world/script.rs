@@ -1,5 +1,6 @@
 //! Reads scenario lines and does what they say. The grammar is in `scenarios/README.md`.
 
+use super::holder::{self, Holder};
 use super::machine::{Bmc, Life, Machine};
 use super::{ELECTION, Ending, Event, Member, SETTLED, World, variant};
 use policies::*;
@@ -122,10 +123,11 @@ fn describe(world: &mut World, documents: &mut Documents, words: &[&str]) -> Res
             let on = options.remove("on").is_some() || hot;
             let absent = options.remove("absent").is_some();
             let fixed_epoch = options.remove("epoch").map(parse).transpose()?;
+            let holder = options.remove("holder").map(|_| Holder::default());
             let node = node(parse(name)?, hot, &mut options)?;
             let epoch = if hot { Epoch::STANDBY } else { Epoch(0) };
             let mut machine = Machine::new(on && !absent, node.agent_key.is_some(), epoch);
-            machine.fixed_epoch = fixed_epoch;
+            (machine.fixed_epoch, machine.holder) = (fixed_epoch, holder);
             machine.has_service = node.probe.http.is_some();
             world.machines.entry(node.name.clone()).or_insert(machine);
             if absent {
@@ -139,13 +141,16 @@ fn describe(world: &mut World, documents: &mut Documents, words: &[&str]) -> Res
         }
         ["instance", name, "on", node, options @ ..] => {
             let mut options = pairs(options)?;
-            let instance = instance(parse(name)?, parse(node)?, &mut options)?;
+            let (held, address) = (options.remove("held"), options.remove("address").unwrap_or("50"));
+            let mut instance = instance(parse(name)?, parse(node)?, &mut options)?;
+            held.map_or(Ok(()), |storage| holder::hold(&mut instance, storage, address))?;
             let absent = world.endings.iter().any(|(prefix, _)| *prefix == format!("absent {node}"));
             if let Some(machine) = world.machines.get_mut(&instance.node).filter(|_| !absent) {
                 (machine.power, machine.life, machine.epoch) = (true, Life::Beats, Epoch(1));
             }
             documents.instances.push(instance);
         }
+        ["nas"] => documents.providers.push(holder::nas()?),
         ["storage", name] => {
             let (url, token) = ("http://127.0.0.1:1".to_owned(), Sealed("sealed".to_owned()));
             documents
@@ -208,6 +213,7 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
     let mut fencing = if is_ironics { vec![ironic(&name)?] } else { ipmi.collect() };
     fencing.extend(options.remove("outlets").map(outlets).transpose()?);
     let http = options.remove("http").map(|_| parse(&format!("http://{name}:8080/healthz"))).transpose()?;
+    let member = options.remove("member").map(parse).transpose()?;
     let probe = Probe { tcp, http, ..Probe::default() };
     let labels = labels(options);
     let domains = options.iter().filter(|(key, _)| !is_label(key));
@@ -233,6 +239,8 @@ fn node(name: NodeId, hot: bool, options: &mut BTreeMap<&str, &str>) -> Result<N
         probe,
         agent_key,
         capabilities,
+        links: BTreeMap::new(),
+        member,
     })
 }
 
@@ -333,6 +341,10 @@ fn instance(name: InstanceId, node: NodeId, options: &mut BTreeMap<&str, &str>) 
         requires,
         member,
         disk: None,
+        addresses: vec![],
+        mounts: vec![],
+        units: vec![],
+        check: None,
     })
 }
 
@@ -600,6 +612,10 @@ fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Command, Stri
             };
             Command::Delete { what, reason }
         }
+        "move" => {
+            let to = rest.iter().find_map(|word| word.strip_prefix("to=")).map(parse).transpose()?;
+            Command::Move { instance: parse(first)?, to, reason }
+        }
         "delete-policy" => Command::DeletePolicy { name: parse(first)?, check: None, reason },
         "policy" => {
             let is_check = |word: &&&str| word.starts_with("check=");
@@ -732,6 +748,11 @@ fn machine(world: &mut World, node: &NodeId, what: &[&str]) -> Result<(), String
         ["bmc", "resolves", "to", peer] => machine.check.peer = Some((*peer).to_owned()),
         ["is", "checked"] => {
             world.feed(world.leader.ok_or("no leader")?, Input::FenceCheckOrdered { node: node.clone() });
+        }
+        ["holder", rest @ ..] => machine.holder.as_mut().ok_or("no holder")?.script(rest)?,
+        ["http", result @ ("fails" | "works")] => machine.http_fails = *result == "fails",
+        ["reboots"] => {
+            (machine.power, machine.life, machine.starts) = (true, Life::Beats, machine.starts + 1);
         }
         ["bmc", "lies"] => machine.bmc = Bmc::Lies,
         ["will", "not", "boot"] => machine.boots = false,

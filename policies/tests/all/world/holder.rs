@@ -1,0 +1,147 @@
+//! A node's holder. It polls the leader, and takes one step between two polls.
+
+use super::World;
+use policies::*;
+use std::collections::BTreeSet;
+
+const STEP: u64 = 100;
+
+#[derive(Default)]
+pub(super) struct Holder {
+    status: HolderStatus,
+    seen: LogIndex,
+    /// The start of its machine to which `status` belongs.
+    boot: u64,
+    polled: u64,
+    /// As the script names them: `stops`, `cannot mount`, ...
+    faults: BTreeSet<String>,
+}
+
+const FAULTS: [&str; 6] =
+    ["stops", "cannot mount", "cannot unmount", "lacks a unit", "starts slowly", "cannot run the service"];
+
+impl Holder {
+    pub(super) fn script(&mut self, words: &[&str]) -> Result<(), String> {
+        match words.join(" ") {
+            fault if FAULTS.contains(&fault.as_str()) => drop(self.faults.insert(fault)),
+            word if word == "recovers" => self.faults.clear(),
+            other => return Err(other),
+        }
+        Ok(())
+    }
+
+    pub(super) fn epoch(&self, boot: u64) -> Epoch {
+        self.status.holding.as_ref().filter(|_| self.boot == boot).map_or(Epoch(0), |holding| holding.epoch)
+    }
+
+    fn has(&self, fault: &str) -> bool {
+        self.faults.contains(fault)
+    }
+
+    fn obey(&mut self, order: HolderOrder) {
+        match order {
+            HolderOrder::Wait { .. } => {}
+            HolderOrder::Hold(assignment) => self.take(&assignment),
+            HolderOrder::Release { .. } if self.has("cannot unmount") && self.status.holding.is_some() => {
+                let trouble = Some("/srv is busy".to_owned());
+                self.status
+                    .holding
+                    .iter_mut()
+                    .for_each(|it| it.state = ServiceState::Stopping { trouble: trouble.clone() });
+            }
+            HolderOrder::Release { token, prepare } => {
+                let lacks =
+                    Vec::from_iter(self.has("lacks a unit").then(|| "the unit is not installed".to_owned()));
+                let prepared =
+                    prepare.into_iter().map(|it| (it.instance, Prepared { lacks: lacks.clone() })).collect();
+                self.status = HolderStatus { holding: None, released: token, prepared };
+            }
+        }
+    }
+
+    fn take(&mut self, Assignment { epoch, service, .. }: &Assignment) {
+        let starting = |trouble: Option<&str>| ServiceState::Starting { trouble: trouble.map(str::to_owned) };
+        let before = self.status.holding.as_ref().filter(|it| it.epoch == *epoch).and_then(|it| it.reached);
+        let (reached, state) = match before {
+            None if self.has("cannot mount") => (None, starting(Some("no file system"))),
+            None => (Some(Milestone::Mounted), starting(None)),
+            Some(Milestone::Mounted) => (Some(Milestone::AddressesAdded), starting(None)),
+            _ if self.has("cannot run the service") => {
+                (before, ServiceState::Failed { why: "exit code 1".to_owned() })
+            }
+            Some(Milestone::AddressesAdded) if self.has("starts slowly") => (before, starting(None)),
+            Some(Milestone::AddressesAdded) => (Some(Milestone::UnitsStarted), starting(None)),
+            Some(Milestone::UnitsStarted | Milestone::CheckPassed) => {
+                (Some(Milestone::CheckPassed), ServiceState::Running)
+            }
+        };
+        let holding = Holding {
+            instance: service.instance.clone(),
+            epoch: *epoch,
+            volumes: service.mounts.iter().map(ServiceMount::volume).collect(),
+            addresses: service.addresses.iter().map(|it| it.address.ip).collect(),
+            reached,
+            state,
+            owners: Owners::default(),
+            warnings: vec![],
+        };
+        self.status = HolderStatus { holding: Some(holding), ..HolderStatus::default() };
+    }
+}
+
+/// Makes the instance a held one. `held=NAME` puts its volumes on that `storage`; otherwise they are shared.
+pub(super) fn hold(instance: &mut Instance, storage: &str, address: &str) -> Result<(), String> {
+    let text = |error: BadName| error.to_string();
+    for volume in &mut instance.volumes {
+        volume.provider = if storage.is_empty() { NAS } else { storage }.parse().map_err(text)?;
+        let path = format!("/srv/{}", volume.volume).parse()?;
+        instance.mounts.push(Mount {
+            volume: volume.volume.clone(),
+            path,
+            file_system: None,
+            partition: None,
+            options: None,
+        });
+    }
+    let address = format!("192.0.2.{address}/24").parse()?;
+    instance.addresses = vec![Address { address, link: None, vlan: None, gateway: None }];
+    instance.units = vec![format!("{}.service", instance.name).parse()?];
+    instance.boot = None;
+    Ok(())
+}
+
+const NAS: &str = "nas";
+
+/// Has the volumes of the instances `db` and `web`.
+pub(super) fn nas() -> Result<Provider, String> {
+    let volume = |name| format!("volumes.vol-{name}.url = 'nfs://192.0.2.1/{name}'\n");
+    toml::from_str(&format!("name = '{NAS}'\nkind = 'shared'\n{}{}", volume("db"), volume("web")))
+        .map_err(|it| it.to_string())
+}
+
+impl World {
+    pub(super) fn poll_holders(&mut self) {
+        let Some(id) = self.leader else { return };
+        let Some(leader) = self.members.get(&id).filter(|it| it.up && it.engine.leads().is_some()) else {
+            return;
+        };
+        let mut reports = vec![];
+        for (node, machine) in self.machines.iter_mut().filter(|(_, machine)| machine.kernel_answers()) {
+            let Some(holder) = machine.holder.as_mut().filter(|it| !it.has("stops")) else { continue };
+            if holder.boot != machine.starts {
+                (holder.boot, holder.status, holder.seen) =
+                    (machine.starts, HolderStatus::default(), LogIndex(0));
+            }
+            if self.now < holder.polled + STEP || leader.cut_off.contains(node) {
+                continue;
+            }
+            let state = leader.engine.state();
+            holder.obey(state.holder_order(node, &holder.status));
+            (holder.seen, holder.polled) = (state.applied, self.now);
+            let (boot, seen, status) = (BootId(holder.boot), holder.seen, holder.status.clone());
+            let report = Box::new(HolderReport { boot, sequence: self.now, seen, status });
+            reports.push(Input::Holder { node: node.clone(), report });
+        }
+        reports.into_iter().for_each(|report| self.feed(id, report));
+    }
+}
