@@ -7,6 +7,7 @@ mod addresses;
 mod admission;
 mod check;
 mod client;
+mod conditions;
 mod exchange;
 mod instance;
 mod lifecycle;

@@ -52,6 +52,8 @@ impl ClusterState {
         let stop = plan.and_then(Plan::service_stop).filter(|stop| stop.action.node() == node);
         let placed = match &record.state {
             NodeState::Active { instance } if stop.is_none() => self.instances.get(instance),
+            // If the fence cannot be completed, nobody would start what a release had stopped.
+            NodeState::Fencing { .. } if stop.is_none() => return wait("the node is being fenced"),
             NodeState::Spare | NodeState::Reserved { .. } => {
                 let held = self.instances.values().filter(|it| it.instance.is_held()).take(PREPARED_MAX);
                 let prepare = held.map(|it| self.service_on(it, &record.node)).collect();
@@ -139,7 +141,8 @@ impl ClusterState {
         let since =
             old.as_ref().filter(|old| stage(&old.status) == stage(status)).map_or(story.at, |old| old.since);
         let in_maintenance = record.maintenance.is_some();
-        record.holder = Some(Box::new(HolderRecord { status: status.clone(), since, is_silent: false, in_maintenance }));
+        record.holder =
+            Some(Box::new(HolderRecord { status: status.clone(), since, is_silent: false, in_maintenance }));
         record.leftovers = record.leftovers_after(seen, status.holding.as_ref());
         let was = |wanted: &str| {
             old.as_ref().filter(|old| stage(&old.status).is_some_and(|(_, word)| word == wanted))

@@ -177,9 +177,14 @@ fn fenceable(_: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
 /// Power on does nothing to a running node: it would keep what runs on it, with the instance's volumes attached. A hot
 /// spare is told to start the instance, and a cloud deploys it on one that is on.
 fn is_off(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {
-    let Presence { power, waits_hot, .. } = spare.presence;
-    (power == LastPower::Read(Power::On) && !waits_hot && !deploys(instance, spare) && !instance.is_held())
-        .then(|| "already powered on, so it would not boot the instance".to_owned())
+    let Presence { power, waits_hot, is_heard, .. } = spare.presence;
+    let (is_ready, why) = match instance.is_held() {
+        true => (is_heard, "powered on, but not heard; wait for it to boot, or look at its console"),
+        false => {
+            (waits_hot || deploys(instance, spare), "already powered on, so it would not boot the instance")
+        }
+    };
+    (power == LastPower::Read(Power::On) && !is_ready).then(|| why.to_owned())
 }
 
 fn holder(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> {

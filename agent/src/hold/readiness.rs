@@ -5,7 +5,7 @@ use super::mounts::{self, Found, Table};
 use super::storage::{self, Target};
 use super::systemd::{self, Unit};
 use super::unit_files::{self, Files, GUARD};
-use super::{admission, network, owners, units_and_check, volumes};
+use super::{admission, conditions, network, owners, units_and_check, volumes};
 use crate::config::HoldConfig;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -78,6 +78,13 @@ impl Inspection {
                 lacks.push(format!("{name} could start without an order, for its drop-in {GUARD} is not loaded; see `journalctl -u ha-agent-hold`"));
             }
             lacks.extend(missing_program(unit, service));
+            let mounts = Vec::from_iter(service.mounts.iter().map(|it| Path::new(it.mount.path.as_str())));
+            // The guard's permit comes with the order.
+            let later = [mounts.as_slice(), &[&self.run_dir]].concat();
+            let missing = conditions::missing_files(name, &systemd::cat(name)?, &later);
+            lacks.extend(
+                missing.iter().map(|file| format!("{name} needs {}; install or copy it", file.display())),
+            );
         }
         for path in service.mounts.iter().map(|it| &it.mount.path) {
             lacks.extend(mounts::mounted_at_boot(path));

@@ -92,6 +92,11 @@ pub(super) fn show<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<Vec<U
     Ok(units)
 }
 
+/// The unit's file and its drop-ins.
+pub(super) fn cat(name: &str) -> Result<String, String> {
+    systemctl(&["cat", "--", name], REQUEST_MAX)
+}
+
 /// Waits for the start. After `limit` the job goes on.
 pub(super) fn start(name: &str, limit: Duration) -> Result<(), String> {
     systemctl(&["start", "--", name], limit).map(drop)

@@ -24,6 +24,7 @@ pub const SENTENCE_MAX: usize = 300;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[expect(clippy::large_enum_variant, reason = "a request lives for one exchange, and nearly all are polls")]
 pub enum HolderRequest {
     /// Answered by a [`HolderAnswer`].
     Poll {

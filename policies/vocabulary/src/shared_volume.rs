@@ -197,6 +197,15 @@ mod tests {
         assert!(!"iscsi://u%secret@a/iqn.a/0".parse::<VolumeUrl>().unwrap_err().contains("secret"));
     }
 
+    proptest::proptest! {
+        #[test]
+        fn any_url_is_refused_or_read_back(text in r"(iscsi|nvme\+tcp|nfs|\PC{0,4})://[a\[\]:1.@ä]{0,8}/[a/:.1 -]{0,8}") {
+            if let Ok(url) = text.parse::<VolumeUrl>() {
+                proptest::prop_assert_eq!(url.to_string().parse(), Ok(url));
+            }
+        }
+    }
+
     #[test]
     fn the_spellings_of_a_wwid_are_equal() {
         let id = "6001405aabbccddeeff0011223344556";

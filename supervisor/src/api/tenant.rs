@@ -523,7 +523,12 @@ mod tests {
         status.prepared.insert(name("payroll"), policies::Prepared::default());
         let volumes = status.holding.as_ref().unwrap().volumes.clone();
         let node = state.nodes.get_mut(&name("n1")).unwrap();
-        node.holder = Some(Box::new(policies::HolderRecord { status, since: Wall(1), is_silent: false }));
+        node.holder = Some(Box::new(policies::HolderRecord {
+            status,
+            since: Wall(1),
+            is_silent: false,
+            in_maintenance: false,
+        }));
         node.leftovers = Some(Box::new(policies::Leftovers { volumes, ..Default::default() }));
         let own = serde_json::to_string(&part(&state, &view, &name("shop")).0).unwrap();
         assert!(own.contains("holder") && !own.contains("payroll") && !own.contains("orders"), "{own}");

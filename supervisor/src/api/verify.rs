@@ -9,7 +9,7 @@ use super::{ApiState, Code, Problem};
 use crate::auth::Caller;
 use axum::extract::{Path, State};
 use axum::{Extension, Json};
-use policies::{Check, Command, Epoch, Finding, NodeId, NodeRecord, NodeState, Power, first_of};
+use policies::{Check, Command, Epoch, Finding, Holding, NodeId, NodeRecord, NodeState, Power, first_of};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -62,7 +62,14 @@ fn node_difference(facts: Facts<'_>, record: &NodeRecord) -> Option<(String, Str
         );
         return Some((format!("should run {instance}, but {found}"), next));
     }
+    let is_warm = record.holder.is_some() && !record.has_silent_holder();
+    if let Some(Holding { instance, epoch, .. }) = record.holding().filter(|_| heard.is_some()) {
+        let next = format!("hactl instance adopt {instance} --node {name} --reason TEXT");
+        let state = state_word(&record.state);
+        return Some((format!("is recorded as {state}, but it holds {instance} in epoch {epoch}"), next));
+    }
     let found = match (heard, power) {
+        (Some(Epoch(0)), _) if is_warm => return None,
         (Some(Epoch::STANDBY), _) | (None, Some(Power::Off)) => return None,
         (None, None) if record.node.fencing.is_empty() => return None,
         (Some(Epoch(0)), _) => "it is running".to_owned(),
@@ -198,6 +205,31 @@ mod tests {
             (false, None, None, Some("its power is unknown")),
         ] {
             assert_eq!(found(is_active, epoch, power).as_deref(), expected);
+        }
+    }
+
+    #[test]
+    fn a_warm_spare_passes_while_its_holder_reports_that_it_has_nothing() {
+        let (story, mut view) = (calm(), View::default());
+        let alive = Sight::Alive { epoch: Epoch(0), write_stale: None, few_paths: None };
+        view.nodes.insert(
+            name("n1"),
+            NodeView { sights: [(policies::MemberId(1), alive)].into(), ..NodeView::default() },
+        );
+        for is_silent in [false, true] {
+            let holder = policies::HolderRecord {
+                status: Default::default(),
+                since: Wall(0),
+                is_silent,
+                in_maintenance: false,
+            };
+            let record = NodeRecord {
+                state: NodeState::Spare,
+                holder: Some(Box::new(holder)),
+                ..story.state.nodes[&name("n1")].clone()
+            };
+            let facts = Facts { state: &story.state, view: &view, now: Wall(0) };
+            assert_eq!(node_difference(facts, &record).is_some(), is_silent);
         }
     }
 }

@@ -386,6 +386,12 @@ fn a_node_does_not_claim_to_have_released_what_runs_by_hand() {
 fn a_spare_names_what_it_lacks() {
     let Some(rig) = Rig::started(1) else { return };
     rig.node.write("/etc/systemd/system/web.service", "[Service]\nExecStart=/opt/no-such-program\n");
+    rig.node.write(
+        "/etc/systemd/system/db.service",
+        "[Unit]\nAssertPathExists=/etc/db.conf\n[Service]\nExecStart=sleep infinity\n",
+    );
+    rig.node.run("systemctl daemon-reload");
+    assert_eq!(rig.lacks(&db()), "db.service needs /etc/db.conf; install or copy it");
     rig.node.run("echo '/dev/sdz /srv/db ext4 defaults' > /etc/fstab; systemctl daemon-reload");
     let mut service = with_units(&["web.service", "meta.service", "absent.service"]);
     service.mounts = vec![mount(5, "/srv/db")];
