@@ -73,6 +73,12 @@ fn given(scene: &Scene, deed: &Deed) -> Result<(), String> {
     if scene.powers_on_in_quarantine(deed) {
         return Ok(());
     }
+    // Power alone gives a held instance's node nothing.
+    let is_held = |node| scene.state.instance_on(node).is_none_or(|record| record.instance.is_held());
+    if scene.powers_on_by_itself(deed) && deed.node().is_some_and(is_held) {
+        scene.sometimes("the cluster powers a node on by itself");
+        return Ok(());
+    }
     let plans = scene.state.plans.values();
     let mut proven = plans.filter(|plan| plan.decision.spare.as_ref() == deed.node());
     match proven.any(|plan| plan.proof.is_some()) {
@@ -130,7 +136,7 @@ impl Attach {
         if scene.truth.networks.contains_key(from) {
             return Err(format!("{} is proven, but the port of {from} is open", plan.id));
         }
-        if scene.truth.powered.contains(from) {
+        if scene.truth.powered.contains(from) && *proof.accepted() != Accepted::Released {
             scene.sometimes("isolation saves us: a proven node still has power");
         }
         Ok(())

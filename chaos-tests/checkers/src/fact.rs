@@ -3,6 +3,7 @@
 //! Why it exists: whoever judges a run, simulated or real, needs the same few facts.
 //! What it never does: say whether it was right.
 
+use core::net::IpAddr;
 use policies::{
     Action, ClusterState, Epoch, InstanceId, LogIndex, MemberId, NodeId, Proposal, SnapshotName, View,
     VolumeId,
@@ -97,12 +98,12 @@ impl Deed {
     /// What an action does, if it does anything.
     pub fn by(action: &Action) -> Option<Deed> {
         Some(match action.clone() {
+            // A holder asks for its orders, so nothing is sent.
+            Action::StopService { .. } | Action::StartService { .. } => return None,
             // The simulated world has no cloud.
             Action::Diagnose { .. }
             | Action::AttachVif { .. }
             | Action::Claim { .. }
-            | Action::StopService { .. }
-            | Action::StartService { .. }
             | Action::Clean { .. } => return None,
             Action::Interrupt { node } => Deed::Interrupt { node },
             Action::ShutDown { node } => Deed::ShutDown { node },
@@ -187,6 +188,28 @@ impl fmt::Display for Deed {
     }
 }
 
+/// What a node has of a held instance.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Part {
+    Mount(VolumeId),
+    Address {
+        ip: IpAddr,
+        /// The network of the node's port that it is in; `None`: one that no provider controls.
+        vlan: Option<u16>,
+    },
+    Units(InstanceId, Epoch),
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Part::Mount(volume) => write!(f, "a mount of {volume}"),
+            Part::Address { ip, .. } => write!(f, "address {ip}"),
+            Part::Units(instance, epoch) => write!(f, "the units of {instance} {epoch}"),
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 pub enum Fact {
     Power {
@@ -218,6 +241,22 @@ pub enum Fact {
         number: u64,
         /// The copy did not get it.
         is_alone: bool,
+    },
+    /// A node has a part from now on, or no longer. All parts go with its power.
+    Has {
+        node: NodeId,
+        part: Part,
+        has: bool,
+    },
+    /// A holder has carried out the release with this token.
+    Released {
+        node: NodeId,
+        token: LogIndex,
+    },
+    /// A holder no longer restarts a service.
+    GaveUp {
+        node: NodeId,
+        instance: InstanceId,
     },
     /// A command left a member.
     Sent {
@@ -351,6 +390,10 @@ impl fmt::Display for Fact {
                     if *is_alone { " alone" } else { "" }
                 )
             }
+            Fact::Has { node, part, has: true } => write!(f, "world  {node} has {part}"),
+            Fact::Has { node, part, has: false } => write!(f, "world  {node} no longer has {part}"),
+            Fact::Released { node, token } => write!(f, "world  {node} has carried out release {token}"),
+            Fact::GaveUp { node, instance } => write!(f, "world  {node} gives up restarting {instance}"),
             Fact::Sent { member, deed, token: Some(token) } => write!(f, "{member} do  {deed} ({token})"),
             Fact::Sent { member, deed, token: None } => write!(f, "{member} do  {deed}"),
             Fact::Struck { deed } => write!(f, "world  {deed}: takes effect"),

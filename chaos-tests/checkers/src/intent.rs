@@ -24,8 +24,8 @@ impl Checker for Intent {
         let backups = scene.state.instances.values().flat_map(|record| &record.backups);
         let errands =
             scene.state.nodes.values().flat_map(|record| &record.errands).map(|errand| &errand.intent);
-        let errands =
-            errands.filter(|_| matches!(deed, Deed::Make { .. }) || scene.powers_on_in_quarantine(deed));
+        let powers_on = scene.powers_on_in_quarantine(deed) || scene.powers_on_by_itself(deed);
+        let errands = errands.filter(|_| matches!(deed, Deed::Make { .. }) || powers_on);
         let intents = planned.chain(backups.flat_map(|backup| &backup.intents)).chain(errands);
         let mut ours = intents.filter(|intent| Deed::by(&intent.action).as_ref() == Some(deed));
         match ours.any(|intent| token.is_none_or(|token| token == intent.token)) {

@@ -15,8 +15,10 @@ mod disks;
 mod drained;
 mod explained;
 mod fact;
+mod failed;
 mod forgotten;
 mod healthy;
+mod holders;
 mod identity;
 mod insists;
 mod intent;
@@ -28,10 +30,12 @@ mod plans;
 mod quarantine;
 mod quorum;
 mod record;
+mod released;
+mod started;
 mod truth;
 mod writer;
 
-pub use fact::{Answer, Deed, Fact, Request, Warning};
+pub use fact::{Answer, Deed, Fact, Part, Request, Warning};
 pub use forgotten::Forgotten;
 pub use mirror::Mirror;
 pub use quorum::Quorum;
@@ -68,6 +72,16 @@ impl Scene {
             .nodes
             .get(node)
             .is_some_and(|it| matches!(it.state, policies::NodeState::Quarantined { .. }))
+    }
+
+    /// True if the cluster has recorded that it powers the node on: after a power cut, or for its member.
+    fn powers_on_by_itself(&self, deed: &Deed) -> bool {
+        let Deed::PowerOn { node } = deed else { return false };
+        self.state.nodes.get(node).into_iter().flat_map(|it| &it.errands).any(|errand| {
+            errand.order.by == policies::Order::CLUSTER
+                && errand.intent.end.is_none()
+                && Deed::by(&errand.intent.action).as_ref() == Some(deed)
+        })
     }
 
     /// Notes that something interesting was reached; a set of runs in which it never is tests too little.
@@ -142,6 +156,24 @@ pub const INTERESTING_WITH_DISKS: [&str; 8] = [
     "an old disk is offered",
 ];
 
+/// The same where holders run services.
+pub const INTERESTING_WITH_SERVICES: [&str; 14] = [
+    "a cold spare takes a service over",
+    "a deleted instance is described on another node",
+    "a failed service is moved",
+    "a failover ends as failed",
+    "a holder ignores an overtaken answer",
+    "a node may have a part that its instance has lost",
+    "a planned move becomes a fence",
+    "a running member is stopped",
+    "a service moves without a power-off",
+    "a warm spare takes a service over",
+    "an address moves between instances",
+    "isolation saves us: a proven node still has power",
+    "leadership changes in mid-failover",
+    "the cluster powers a node on by itself",
+];
+
 pub trait Checker: fmt::Debug + Send {
     /// Its name, as in its file's.
     fn name(&self) -> &'static str;
@@ -179,6 +211,16 @@ pub fn all() -> Vec<Box<dyn Checker>> {
         Box::<judged::Judged>::default(),
         Box::<insists::Insists>::default(),
         Box::<record::Record>::default(),
+    ]
+}
+
+/// Those that need to know what holders have, and apply if all instances are held.
+pub fn of_services() -> Vec<Box<dyn Checker>> {
+    vec![
+        Box::<holders::Holders>::default(),
+        Box::<released::Released>::default(),
+        Box::<started::Started>::default(),
+        Box::<failed::Failed>::default(),
     ]
 }
 

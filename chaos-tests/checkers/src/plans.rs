@@ -12,8 +12,8 @@ pub(super) struct Plans {
 /// Whether a plan may go from one phase to the other, at once or with phases between that nobody has seen.
 fn leads_to(from: Phase, to: Phase) -> bool {
     match to {
-        // Only before anything was done (R6).
         Phase::Failed => from == Phase::Starting,
+        // Only before anything was done (R6).
         Phase::Cancelled => from == Phase::Reserved,
         Phase::Replaced => matches!(from, Phase::Moving | Phase::Starting),
         Phase::Reserved

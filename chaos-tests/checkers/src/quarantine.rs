@@ -1,9 +1,10 @@
 //! **A quarantined node gets nothing.** A node that is proven to be cut off is quarantined; no command that gives a node
 //! something is sent while it is; it comes back only by an operator's release. (R4, R6.) There are two exceptions, each on
 //! an operator's order: a node whose instance is restored in place is not quarantined, and one whose old disk is offered gets power.
+//! A node that has released its instance was not fenced, and is a spare at once.
 
 use super::{Checker, Deed, Fact, Scene};
-use policies::{Command, InstanceId, NodeId, NodeState, Step};
+use policies::{Accepted, Command, InstanceId, NodeId, NodeState, Step};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
@@ -48,8 +49,13 @@ impl Checker for Quarantine {
             let from = &plan.decision.from;
             let state = scene.state.nodes.get(from).map(|record| &record.state);
             let is_ordered = plan.decision.instance.as_ref().is_some_and(|it| self.in_place.remove(it));
+            let is_released = plan.proof.as_ref().is_some_and(|it| *it.accepted() == Accepted::Released);
             if is_ordered && plan.decision.is_in_place() {
                 scene.sometimes("an instance is restored in place");
+            } else if is_released {
+                if state != Some(&NodeState::Spare) {
+                    return Err(format!("{from} was vacated by {}, and is {state:?}", plan.id));
+                }
             } else if !matches!(state, Some(NodeState::Quarantined { .. })) {
                 return Err(format!("{from} was fenced by {}, and is {state:?}", plan.id));
             }

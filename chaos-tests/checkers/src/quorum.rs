@@ -2,7 +2,7 @@
 //! is another member, and a majority remains without those that the cluster has stopped and those that are long down.
 //! (`docs/members-inside.md`.)
 
-use super::{Checker, Fact, Scene};
+use super::{Checker, Deed, Fact, Scene};
 use policies::{Command, MemberId, Step, Waiting};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +16,13 @@ pub struct Quorum {
     down: BTreeMap<MemberId, u64>,
     /// Running members against whose node a command has left, until their next start.
     struck: BTreeSet<MemberId>,
+}
+
+/// A member on a node's own system does not depend on the volumes and ports of an instance.
+fn stops_member(scene: &Scene, deed: &Deed) -> bool {
+    let record = deed.node().and_then(|node| scene.state.nodes.get(node));
+    let is_isolation = matches!(deed, Deed::Revoke { .. } | Deed::Close { .. });
+    !(deed.gives() || is_isolation && record.is_some_and(|it| it.node.member.is_some()))
 }
 
 impl Checker for Quorum {
@@ -36,7 +43,7 @@ impl Checker for Quorum {
                 self.down.remove(member);
                 self.struck.remove(member);
             }
-            Fact::Sent { member: sender, deed, .. } if !deed.gives() => {
+            Fact::Sent { member: sender, deed, .. } if stops_member(scene, deed) => {
                 let member = deed.node().and_then(|node| scene.state.member_on(node));
                 let Some(member) = member.filter(|member| scene.truth.up.contains(member)) else {
                     return Ok(());

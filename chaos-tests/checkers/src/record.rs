@@ -18,9 +18,11 @@ impl Checker for Record {
         let mut began = scene.state.plans.values().filter(|plan| plan.id.0 == index.0);
         began.try_for_each(begins)?;
         scene.state.running().try_for_each(goes_on)?;
-        for plan in scene.state.plans.values().filter(|plan| plan.phase == Phase::Done) {
+        for plan in
+            scene.state.plans.values().filter(|plan| matches!(plan.phase, Phase::Done | Phase::Failed))
+        {
             goes_on(plan)?;
-            if plan.decision.instance.is_some() {
+            if plan.phase == Phase::Done && plan.decision.instance.is_some() {
                 scene.sometimes("a failover is done");
             }
             if LastTakeover::of(plan).is_some_and(|takeover| takeover.start == Start::Kexec) {
@@ -44,7 +46,7 @@ fn begins(plan: &Plan) -> Result<(), String> {
 }
 
 fn goes_on(plan: &Plan) -> Result<(), String> {
-    let placed = matches!(plan.phase, Phase::Moving | Phase::Starting | Phase::Done);
+    let placed = matches!(plan.phase, Phase::Moving | Phase::Starting | Phase::Done | Phase::Failed);
     let Some(proof) = &plan.proof else {
         return if placed { Err(format!("{} is {} without proof", plan.id, plan.phase)) } else { Ok(()) };
     };

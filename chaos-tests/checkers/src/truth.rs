@@ -3,7 +3,7 @@
 //! Why it exists: several properties compare the program with it.
 //! What it never does: forget what is under way.
 
-use super::fact::{Deed, Fact};
+use super::fact::{Deed, Fact, Part};
 use policies::{MemberId, NodeId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +20,7 @@ pub struct Truth {
     /// Whose writes arrive, by volume.
     pub writers: BTreeMap<VolumeId, BTreeSet<NodeId>>,
     pub networks: BTreeMap<NodeId, u16>,
+    pub parts: BTreeSet<(NodeId, Part)>,
     /// Commands on their way to devices, with their numbers.
     pub commands: BTreeMap<Deed, i64>,
     /// Since when each member has received heartbeats of each node without a gap, and the last one, in µs.
@@ -31,7 +32,12 @@ impl Truth {
     pub fn take(&mut self, _now: u64, fact: &Fact) {
         match fact {
             Fact::Power { node, on: true } => drop(self.powered.insert(node.clone())),
-            Fact::Power { node, on: false } => drop(self.powered.remove(node)),
+            Fact::Power { node, on: false } => {
+                self.powered.remove(node);
+                self.parts.retain(|(holder, _)| holder != node);
+            }
+            Fact::Has { node, part, has: true } => drop(self.parts.insert((node.clone(), part.clone()))),
+            Fact::Has { node, part, has: false } => drop(self.parts.remove(&(node.clone(), part.clone()))),
             Fact::Session { node, volume, open } => {
                 let writers = self.writers.entry(volume.clone()).or_default();
                 match open {
@@ -51,6 +57,8 @@ impl Truth {
             | Fact::Viewed { .. }
             | Fact::Mounted { .. }
             | Fact::Wrote { .. }
+            | Fact::Released { .. }
+            | Fact::GaveUp { .. }
             | Fact::Asked { .. }
             | Fact::Answered { .. }
             | Fact::Copied { .. }
@@ -83,6 +91,19 @@ impl Truth {
         *count += change;
         if *count == 0 {
             self.commands.remove(deed);
+        }
+    }
+
+    pub fn has(&self, node: &NodeId, part: Part) -> bool {
+        self.parts.contains(&(node.clone(), part))
+    }
+
+    /// True if nothing keeps the node from the volume or network. A volume that has no sessions at all is shared.
+    pub fn reaches(&self, node: &NodeId, part: &Part) -> bool {
+        match part {
+            Part::Mount(volume) => self.writers.get(volume).is_none_or(|nodes| nodes.contains(node)),
+            Part::Address { vlan, .. } => vlan.is_none_or(|vlan| self.networks.get(node) == Some(&vlan)),
+            Part::Units(..) => true,
         }
     }
 

@@ -98,6 +98,7 @@ enum Judged {
     Safety,
     Liveness,
     Disks,
+    Services,
 }
 
 #[derive(Debug, Deserialize)]
@@ -416,6 +417,7 @@ pub fn hunt(program: &Path, bug: &Bug, jobs: usize) -> Outcome {
         Judged::Safety => Mode::Safety,
         Judged::Liveness => Mode::Liveness,
         Judged::Disks => Mode::Disks,
+        Judged::Services => Mode::Services,
     };
     let mut runs: Vec<Run> = (1..=bug.seeds_max).map(|seed| Run::whole(seed, mode)).collect();
     runs.sort_by_key(|run| Some(run.seed) != bug.seed);

@@ -2,6 +2,7 @@
 //!
 //! Why it exists: the engines under test must begin with real, validated documents. What it never does: move anything.
 
+use super::holder::Holder;
 use super::rules::{Rules, Shortcut};
 use policies::*;
 
@@ -74,15 +75,22 @@ pub(crate) fn described(rules: &Rules) -> ClusterState {
     let mut state = ClusterState::default();
     // The presets would only make the states longer to print.
     state.policies.clear();
-    if rules.inside {
+    if rules.inside || rules.held {
         state.level = Level::NEWEST;
     }
     let documents: Documents = toml::from_str(&document(rules)).unwrap();
-    let orders = (0..rules.instances)
-        .map(|number| Command::Evacuate { instance: instance(number), reason: "o".to_owned() });
+    let orders = (0..rules.instances).map(|number| match rules.held {
+        true => Command::Move { instance: instance(number), to: None, reason: "o".to_owned() },
+        false => Command::Evacuate { instance: instance(number), reason: "o".to_owned() },
+    });
     let commands =
         [Command::Describe(Box::new(documents)), Command::Arm { reason: "o".to_owned() }].into_iter();
-    for (index, command) in commands.chain(orders).enumerate() {
+    let reports = (0..rules.nodes()).filter(|_| rules.held).map(|place| {
+        let status = Box::new(Holder::new(place).status());
+        let step = Step::Holder { node: node(place), seen: LogIndex(0), status };
+        Command::Lead { leader: LeaderEpoch(0), step }
+    });
+    for (index, command) in commands.chain(reports).chain(orders).enumerate() {
         let proposal = Proposal { at: Wall(0), by: "o".to_owned(), command };
         state.apply(LogIndex(index as u64 + 1), &proposal).unwrap();
     }
@@ -90,8 +98,11 @@ pub(crate) fn described(rules: &Rules) -> ClusterState {
 }
 
 fn document(rules: &Rules) -> String {
-    let mut text =
-        "[[provider]]\nname = \"p\"\nkind = \"rack\"\nurl = \"http://r\"\ntoken = \"t\"\n".to_owned();
+    let provider = match rules.held {
+        true => "kind = \"shared\"\nvolumes.v1.url = \"nfs://r/v1\"",
+        false => "kind = \"rack\"\nurl = \"http://r\"\ntoken = \"t\"",
+    };
+    let mut text = format!("[[provider]]\nname = \"p\"\n{provider}\n");
     for name in (0..rules.nodes()).map(node) {
         let device =
             format!("{{ driver = \"ipmi\", address = \"{name}:1\", user = \"u\", password = \"p\" }}");
@@ -106,6 +117,9 @@ fn document(rules: &Rules) -> String {
         let (name, node) = (instance(number), node(number));
         text += &format!("[[instance]]\nname = \"{name}\"\nnode = \"{node}\"\npolicy = \"cautious\"\n");
         text += &format!("volumes = [{{ provider = \"p\", volume = \"v{}\" }}]\n", number + 1);
+        if rules.held {
+            text += &format!("mounts = [{{ volume = \"v{}\", path = \"/srv\" }}]\n", number + 1);
+        }
         if rules.inside && !rules.takes(Shortcut::MembersUndeclared) {
             text += &format!("member = {}\n", member_inside(number).0);
         }
@@ -128,6 +142,7 @@ fn policy(rules: &Rules) -> String {
          [policy.fencing]\nisolation_alone = \"never\"\npower_alone = false\nlevel_deadline = \"{level}\"\n\
          retry_after = \"100ms\"\npower_effect_max = \"{power}\"\nprovider_effect_max = \"{provider}\"\n\
          [policy.takeover]\nstep_deadline = \"1s\"\nstart_deadline = \"{START_DEADLINE}\"\n\
+         shutdown_deadline = \"{EFFECT_MAX}\"\n\
          [policy.brakes]\nfences_in_flight_max = {brakes}\nfences_per_10min_max = 90\nhold_above_failed = 90\n\
          hold_above_failed_per_domain = 90\n"
     )

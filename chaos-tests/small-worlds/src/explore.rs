@@ -88,6 +88,9 @@ impl Model for Exploration {
             Property::<Self>::always(Law::OwnerSpared.name(), |_, world| Law::OwnerSpared.holds(world)),
             Property::<Self>::always(Law::OnePlan.name(), |_, world| Law::OnePlan.holds(world)),
             Property::<Self>::always(Law::QuorumStays.name(), |_, world| Law::QuorumStays.holds(world)),
+            Property::<Self>::always(Law::ReleasedStaysOn.name(), |_, world| {
+                Law::ReleasedStaysOn.holds(world)
+            }),
         ];
         let served = Property::<Self>::sometimes(SERVED, |_, world| is_served(world));
         let asked = |property: &Property<Self>| self.asked().any(|law| law.name() == property.name);

@@ -28,7 +28,7 @@ pub(crate) struct Ground {
 impl Ground {
     pub(crate) fn new(rules: &Rules) -> Self {
         let own: Vec<Nodes> = (0..rules.instances).map(|node| 1 << node).collect();
-        let on = (1 << rules.instances) - 1;
+        let on = (1 << if rules.held { rules.nodes() } else { rules.instances }) - 1;
         let open = if rules.ports { own.clone() } else { vec![] };
         Ground { on, lied: 0, was_off: !on, access: own.clone(), held: own, open }
     }
@@ -82,6 +82,11 @@ impl Ground {
             | Action::Restore { .. }
             | Action::SetBoot { .. } => {}
         }
+    }
+
+    /// The holder of the only instance mounts its volume, or unmounts it.
+    pub(crate) fn set_mounted(&mut self, node: usize, is_mounted: bool) {
+        self.access[0] = self.access[0] & !(1 << node) | Nodes::from(is_mounted) << node;
     }
 
     /// A BMC says "off" and does nothing.

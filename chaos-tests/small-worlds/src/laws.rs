@@ -3,6 +3,7 @@
 //! Why it exists: a law is asked of the ground truth or of the committed state, never of what an engine believes.
 //! What it never does: forgive. A shortcut's world is expected to break exactly the law that is named for it.
 
+use super::cluster::number;
 use super::world::World;
 use policies::*;
 use std::collections::BTreeSet;
@@ -24,10 +25,12 @@ pub enum Law {
     OnePlan,
     /// The cluster never stops so many of its members that it has no quorum.
     QuorumStays,
+    /// A node whose release the log has accepted is not powered off.
+    ReleasedStaysOn,
 }
 
 impl Law {
-    pub(crate) const ALL: [Law; 7] = [
+    pub(crate) const ALL: [Law; 8] = [
         Law::OneOwner,
         Law::OneAddress,
         Law::ProofFirst,
@@ -35,6 +38,7 @@ impl Law {
         Law::OwnerSpared,
         Law::OnePlan,
         Law::QuorumStays,
+        Law::ReleasedStaysOn,
     ];
 
     pub fn name(self) -> &'static str {
@@ -46,6 +50,7 @@ impl Law {
             Law::OwnerSpared => "owner spared",
             Law::OnePlan => "one plan",
             Law::QuorumStays => "quorum stays",
+            Law::ReleasedStaysOn => "released stays on",
         }
     }
 
@@ -62,6 +67,9 @@ impl Law {
             Law::OwnerSpared => !world.harm.struck,
             Law::OnePlan => plans_share_nothing(world.truth()),
             Law::QuorumStays => world.running_members().count() * 2 > world.rules().voters(),
+            Law::ReleasedStaysOn => world.truth().plans.values().all(|plan| {
+                !plan.service_stop().is_some_and(Intent::is_done) || ground.is_on(number(&plan.decision.from))
+            }),
         }
     }
 }
@@ -76,7 +84,6 @@ fn given_after_proof(state: &ClusterState) -> bool {
         | Action::ClosePort { .. }
         | Action::Claim { .. }
         | Action::StopService { .. }
-        | Action::StartService { .. }
         | Action::Clean { .. }
         | Action::MakeVolume { .. }
         | Action::Interrupt { .. } => false,
@@ -86,6 +93,7 @@ fn given_after_proof(state: &ClusterState) -> bool {
         | Action::OpenPort { .. }
         | Action::AttachVif { .. }
         | Action::SetBoot { .. }
+        | Action::StartService { .. }
         | Action::PowerOn { .. } => true,
     };
     state.plans.values().all(|plan| plan.proof.is_some() || !plan.intents.iter().any(gives))
@@ -115,12 +123,13 @@ fn says_why(world: &World) -> bool {
     reasons.flatten().any(|why| matches!(why, Waiting::NoFittingSpare { .. }))
 }
 
-/// True if every failover is done and every instance runs where the log says.
+/// True if every failover is done and every instance runs where the log says; a held one, without a power-off.
 pub(crate) fn is_served(world: &World) -> bool {
     let state = world.truth();
     let runs = |(place, record): (usize, &InstanceRecord)| {
-        let bit = 1 << super::cluster::number(&record.node);
+        let bit = 1 << number(&record.node);
         record.epoch.0 > 0 && world.ground.on & world.ground.access[place] & bit != 0
     };
-    state.running().next().is_none() && state.instances.values().enumerate().all(runs)
+    let is_clean = !world.rules().held || state.plans.values().any(Plan::is_released);
+    is_clean && state.running().next().is_none() && state.instances.values().enumerate().all(runs)
 }

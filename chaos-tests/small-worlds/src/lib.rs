@@ -21,6 +21,7 @@
 mod cluster;
 mod explore;
 mod ground;
+mod holder;
 mod laws;
 mod member;
 mod moves;

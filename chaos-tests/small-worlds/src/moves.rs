@@ -47,6 +47,16 @@ pub(crate) enum Move {
     Cordon(usize),
     /// [`Shortcut::SpareChangedFreely`].
     ChangeSpare(PlanId, usize),
+    /// A member answers a node's holder.
+    Poll { place: usize, member: usize },
+    /// A holder takes one step.
+    Follow(usize),
+    /// A holder's report arrives.
+    Report { place: usize, is_delayed: bool },
+    /// A copy of a holder's report stays on its way.
+    Delay(usize),
+    /// The held instance's first node is judged failed.
+    Fail { hangs: bool },
     /// Time passes.
     Pass(Span),
 }
@@ -60,6 +70,14 @@ pub(crate) fn possible(world: &World, rules: &Rules) -> Vec<Move> {
     // reached by letting it come before the proposal.
     if !world.pending.is_empty() {
         moves.push(Move::Commit);
+        // But a release may be on its way into the log when its time is over.
+        let is_release =
+            |step: &Step| matches!(step, Step::Holder { status, .. } if status.released.is_some());
+        if let (1, Some((_, Command::Lead { step, .. }))) = (world.pending.len(), world.pending.front())
+            && step.each().iter().any(is_release)
+        {
+            time(world, rules, &mut moves);
+        }
         return moves;
     }
     if !world.alone.is_empty() {
@@ -67,6 +85,7 @@ pub(crate) fn possible(world: &World, rules: &Rules) -> Vec<Move> {
     }
     devices(world, rules, &mut moves);
     executors(world, rules, &mut moves);
+    holders(world, &mut moves);
     time(world, rules, &mut moves);
     moves
 }
@@ -150,6 +169,26 @@ fn devices(world: &World, rules: &Rules, moves: &mut Vec<Move>) {
     }
 }
 
+fn holders(world: &World, moves: &mut Vec<Move>) {
+    for (place, holder) in world.holders.iter().enumerate() {
+        if holder.delayed.is_some() {
+            moves.push(Move::Report { place, is_delayed: true });
+        }
+        if holder.hangs || !world.ground.is_on(place) {
+            continue;
+        }
+        moves.extend(world.answering().map(|member| Move::Poll { place, member }));
+        moves.extend([Move::Follow(place), Move::Report { place, is_delayed: false }]);
+        if world.budget.delays > 0 && place == 0 {
+            moves.push(Move::Delay(place));
+        }
+    }
+    let is_stopping = world.truth().running().any(|plan| plan.phase == Phase::Stopping);
+    if world.budget.failures > 0 && is_stopping && world.answering().any(|member| member == world.leader) {
+        moves.extend([true, false].map(|hangs| Move::Fail { hangs }));
+    }
+}
+
 fn executors(world: &World, rules: &Rules, moves: &mut Vec<Move>) {
     for job in &world.jobs {
         let on_its_way = world.bag.iter().any(|letter| letter.action == job.action);
@@ -170,6 +209,10 @@ fn time(world: &World, rules: &Rules, moves: &mut Vec<Move>) {
         moves.push(Move::Pass(Span::Retry));
     }
     if !world.jobs.is_empty() {
+        return;
+    }
+    // In a planned move, time matters only to who waits for it.
+    if rules.held && !waits(|why| matches!(why, Waiting::ServiceStopping { .. } | Waiting::Draining { .. })) {
         return;
     }
     // Every executor has ended, and this is longer than any command may be late.
@@ -222,6 +265,11 @@ pub(crate) fn make(mut world: World, rules: &Rules, made: Move) -> World {
             world.commit(Command::Cordon { node: node(place), on: true });
         }
         Move::ChangeSpare(plan, place) => naive::change_spare(&mut world, plan, &node(place)),
+        Move::Poll { place, member } => world.poll(place, member),
+        Move::Follow(place) => world.follow_order(place),
+        Move::Report { place, is_delayed } => world.report_holder(place, is_delayed),
+        Move::Delay(place) => world.delay_report(place),
+        Move::Fail { hangs } => world.fail_old_node(hangs),
         Move::Pass(span) => world.pass(span),
     }
     world.seal()

@@ -85,3 +85,14 @@ fn rewrite(world: &mut World, change: impl Fn(&mut ClusterState)) {
         world.feed(member, Input::Installed(Box::new(state)));
     }
 }
+
+/// [`Shortcut::SilenceIsRelease`]: a stop whose time is over ends well.
+pub(crate) fn assume_release(world: &World, mut command: Command) -> Command {
+    if world.rules().takes(Shortcut::SilenceIsRelease)
+        && let Command::Lead { step: Step::Resolve { token, outcome }, .. } = &mut command
+        && world.truth().running().filter_map(Plan::service_stop).any(|stop| stop.token == *token)
+    {
+        *outcome = Outcome::Done(Seen::ReadBack("r".to_owned()));
+    }
+    command
+}

@@ -25,6 +25,10 @@ pub(crate) struct Budget {
     pub(crate) orders: u8,
     /// Operators' cordons of a spare.
     pub(crate) cordons: u8,
+    /// Holders' reports that arrive again later.
+    pub(crate) delays: u8,
+    /// Verdicts that the node of a held instance has failed.
+    pub(crate) failures: u8,
 }
 
 /// The shortcut that a naive design takes. Each lives in the world or between world and engine, never in the engine.
@@ -54,6 +58,8 @@ pub(crate) enum Shortcut {
     LeaseOfAnyLeadership,
     /// Members run inside the instances, and the documents do not say so.
     MembersUndeclared,
+    /// A holder that has not answered in time counts as having released its instance.
+    SilenceIsRelease,
 }
 
 /// A small world.
@@ -70,6 +76,8 @@ pub struct Rules {
     pub(crate) exclusive: bool,
     /// Beside the two members that may lead, each instance holds a voter.
     pub(crate) inside: bool,
+    /// The instance is held, on a shared volume, and its move is planned.
+    pub(crate) held: bool,
     pub(crate) budget: Budget,
     pub(crate) shortcut: Option<Shortcut>,
 }

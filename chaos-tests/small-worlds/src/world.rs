@@ -5,6 +5,7 @@
 
 use super::cluster::{Span, described, member_inside, node, number, volume_number};
 use super::ground::Ground;
+use super::holder::Holder;
 use super::member::{Entry, Member, canonical, hash_of};
 use super::naive;
 use super::rules::{Budget, Rules, Shortcut};
@@ -59,6 +60,8 @@ pub(crate) struct World {
     pub(crate) jobs: Vec<Job>,
     pub(crate) bag: BTreeSet<Letter>,
     pub(crate) ground: Ground,
+    /// One for each node, if the instance is held.
+    pub(crate) holders: Vec<Holder>,
     pub(crate) budget: Budget,
     pub(crate) harm: Harm,
     rules: Rules,
@@ -86,6 +89,7 @@ impl World {
             jobs: vec![],
             bag: BTreeSet::new(),
             ground: Ground::new(rules),
+            holders: (0..rules.nodes()).filter(|_| rules.held).map(Holder::new).collect(),
             budget: rules.budget,
             harm: Harm::default(),
             rules: *rules,
@@ -122,6 +126,11 @@ impl World {
         self.feed(member, Input::Voters((1..=self.rules.voters() as u64).map(MemberId).collect()));
         self.reported.clear();
         self.feed(member, Input::Installed(Box::new(state)));
+        // Warm spares are heard.
+        for place in self.rules.instances..self.holders.len() {
+            let change = Change::Heard { boot: BootId(1), epoch: Epoch(0) };
+            self.feed(member, Input::Changed { node: node(place), change });
+        }
         let leader = Some(MemberId(self.leader as u64 + 1));
         self.feed(member, Input::Leader { leader });
     }
@@ -172,6 +181,7 @@ impl World {
     }
 
     fn propose(&mut self, ticket: u64, command: Command) {
+        let command = naive::assume_release(self, command);
         if self.rules.takes(Shortcut::ActsBeforeCommit) {
             let entry = self.entry(self.leader, command);
             self.alone.push_back(entry.clone());
@@ -184,7 +194,7 @@ impl World {
 
     /// The lease (R5): a new leader is elected after the old one's lease is over, so only the leader may send; and only
     /// what it wants as that leader, not what it still wants from an earlier leadership (R10).
-    fn may_send(&self, member: usize) -> bool {
+    pub(crate) fn may_send(&self, member: usize) -> bool {
         let leads = self.members[member].engine.leads();
         let is_leader = member == self.leader;
         let as_such = leads.is_some_and(|epoch| epoch.0 > self.elected);
@@ -502,7 +512,8 @@ impl World {
         let bag: Vec<(String, Option<usize>)> = bag.collect();
         let members = [0, 1].map(|member| if idle[member] { 0 } else { self.members[member].print });
         let who = (self.leader, self.aware, self.harm, self.budget, &self.reported);
-        self.print = hash_of(&(members, who, queues, jobs, bag, &self.ground));
+        let holders = if self.rules.held { canonical(&self.holders, names, now.mono) } else { 0 };
+        self.print = hash_of(&(members, who, queues, jobs, bag, &self.ground, holders));
         self
     }
 }

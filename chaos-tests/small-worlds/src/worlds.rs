@@ -18,6 +18,8 @@ const NONE: Budget = Budget {
     releases: 0,
     orders: 0,
     cordons: 0,
+    delays: 0,
+    failures: 0,
 };
 
 /// One instance on one node, and so many spares.
@@ -29,6 +31,7 @@ const fn world(name: &'static str, spares: usize, budget: Budget) -> Rules {
         ports: false,
         exclusive: false,
         inside: false,
+        held: false,
         budget,
         shortcut: None,
     }
@@ -37,6 +40,11 @@ const fn world(name: &'static str, spares: usize, budget: Budget) -> Rules {
 /// Two instances with a member each, of which the quorum needs one.
 const fn inside(name: &'static str, spares: usize, budget: Budget) -> Rules {
     Rules { instances: 2, inside: true, ..world(name, spares, budget) }
+}
+
+/// A planned move to a warm spare. In each such world a holder may answer late, after the deadline, or never.
+const fn held(name: &'static str, budget: Budget) -> Rules {
+    Rules { held: true, ..world(name, 1, budget) }
 }
 
 /// Worlds in which no law may break.
@@ -120,6 +128,9 @@ pub fn safe() -> Vec<Rules> {
         inside("members inside: another leader", 2, Budget { elections: 1, ..NONE }),
         inside("members inside: a late copy, a timeout", 2, Budget { copies: 1, timeouts: 1, ..NONE }),
         inside("members inside: a spare change", 3, Budget { changes: 1, ..NONE }),
+        held("a planned move: a late report", Budget { delays: 1, ..NONE }),
+        held("a planned move: the old node fails, a cancel", Budget { failures: 1, cancels: 1, ..NONE }),
+        held("a planned move: another leader", Budget { elections: 1, ..NONE }),
         world(
             "all at once: leader, lie, self-boot, spare change",
             2,
@@ -153,6 +164,11 @@ pub fn naive() -> Vec<(Rules, Law)> {
             Law::OneOwner,
         ),
         (takes(MembersUndeclared, inside("members inside, and nobody knows", 2, NONE)), Law::QuorumStays),
+        (takes(SilenceIsRelease, held("a holder's silence counts as its release", NONE)), Law::OneOwner),
+        (
+            takes(NoLease, held("no lease for a holder's orders", Budget { elections: 1, ..NONE })),
+            Law::OneOwner,
+        ),
         (takes(AckIsProof, world("accepted counts as off", 1, NONE)), Law::ProofFirst),
         (takes(Reset, world("reset in place of off", 1, NONE)), Law::OneOwner),
         (

@@ -274,6 +274,7 @@ fn summary(tally: &Tally, mode: Mode, began: Instant) -> Result<ExitCode> {
         Mode::Copies => &INTERESTING_WITH_COPIES,
         Mode::Inside => &INTERESTING_INSIDE,
         Mode::Disks => &checkers::INTERESTING_WITH_DISKS,
+        Mode::Services => &checkers::INTERESTING_WITH_SERVICES,
     };
     let mut missed = wanted.iter().filter(|what| !tally.sometimes.contains_key(**what)).peekable();
     if usize::try_from(tally.played)? >= ENOUGH && missed.peek().is_some() {

@@ -57,6 +57,15 @@ impl Array {
         self.roles.insert(instance.clone(), (node.clone(), Epoch(1)));
     }
 
+    /// The same for a held instance, which has no boot source, and whose shared volumes this storage does not know.
+    pub fn place_held(&mut self, instance: &Instance) {
+        for Volume { volume, .. } in instance.volumes.iter().filter(|it| it.provider.as_str() == "array") {
+            self.rights.entry(volume.clone()).or_default().insert(instance.node.clone());
+        }
+        let vlans = instance.networks.first().and_then(policies::Network::vlans);
+        self.ports.insert(instance.node.clone(), vlans.map(|it| it.vlan));
+    }
+
     /// The epoch of the instance that a node boots; 0 if none.
     pub fn boots(&self, node: &NodeId) -> Epoch {
         let role = self.roles.values().find(|(whom, _)| whom == node);

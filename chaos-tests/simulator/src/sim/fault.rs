@@ -79,6 +79,77 @@ pub enum Fault {
     Stall { node: NodeId, length: u64 },
     /// An operator does something.
     Order(Order),
+    /// Only where instances are held.
+    Service(ServiceFault),
+}
+
+/// Instances are named by their numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServiceFault {
+    Node(Role, NodeFault),
+    /// An instance's units fail on its present node, or on all.
+    Fails {
+        instance: u64,
+        everywhere: bool,
+        length: u64,
+    },
+    /// `hactl instance move`.
+    Move {
+        instance: u64,
+        to: Option<Role>,
+    },
+    /// An operator deletes an instance and describes it on another node.
+    Redescribe,
+    /// An operator gives an address of one instance to the other.
+    MoveAddress,
+    /// An operator releases quarantined nodes and uncordons spares, without looking at them.
+    ReturnSpares,
+    /// Leaders die, freeze, are cut off or hand over as a failover takes its steps.
+    UnseatLeaders {
+        length: u64,
+    },
+    /// Nodes and members lose power; then the members start, or all that were on.
+    PowerCut {
+        length: u64,
+        starts_all: bool,
+    },
+}
+
+/// A node, chosen when the fault happens, because instances move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// That of the instance with this number.
+    Home(u64),
+    /// The spare of a running failover, or else a free one.
+    Spare,
+    /// The one that the newest failover leaves.
+    Vacated,
+}
+
+/// What happens to a node with a holder, and for how long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NodeFault {
+    Hang(u64),
+    Reboot,
+    PowerLoss,
+    Nic(u64),
+    AgentDies(u64),
+    Bmc(Mood, u64),
+    Maintain(u64),
+    Fence,
+    Drain,
+    Evacuate,
+    HolderPaused(u64),
+    /// It forgets its order, and starts again.
+    HolderDies(u64),
+    RequestsLost(u64),
+    AnswersLost(u64),
+    /// Its requests and their answers are late, duplicated or lost.
+    Erratic(u64),
+    CannotMount(u64),
+    CannotUnmount(u64),
+    /// Units that are started are not ready.
+    SlowStart(u64),
 }
 
 /// A moment in which a trouble shows most.

@@ -1,8 +1,9 @@
-//! Members inside instances: each runs, hangs, is cut off and dies with its node, and its disk is its instance's volume.
+//! Members inside instances or on nodes: each runs, hangs, is cut off and dies with its node. Inside an instance, its disk is
+//! that instance's volume.
 
 use super::machine::{Life, Mood};
 use super::world::{Death, Inner};
-use policies::{Instance, MemberId, NodeId, Waiting};
+use policies::{Documents, Instance, MemberId, NodeId, Waiting};
 use std::collections::BTreeMap;
 
 /// How long what is found at one step holds, in µs: past the next.
@@ -12,19 +13,30 @@ const SWITCHED_ON_WITHIN: u64 = 2_000_000;
 
 pub(super) struct Inside {
     instances: Vec<Instance>,
+    /// Members on their nodes' own systems.
+    on_nodes: BTreeMap<MemberId, NodeId>,
     /// Where each member runs or ran last, and in which start of that node.
     homes: BTreeMap<MemberId, (NodeId, u64)>,
 }
 
 impl Inside {
-    pub(super) fn of(instances: &[Instance]) -> Inside {
-        let instances = Vec::from_iter(instances.iter().filter(|it| it.member.is_some()).cloned());
+    pub(super) fn of(documents: &Documents) -> Inside {
+        let instances = Vec::from_iter(documents.instances.iter().filter(|it| it.member.is_some()).cloned());
         let homes = instances.iter().filter_map(|it| Some((it.member?, (it.node.clone(), 1)))).collect();
-        Inside { instances, homes }
+        let on_nodes = documents.nodes.iter().filter_map(|it| Some((it.member?, it.name.clone()))).collect();
+        Inside { instances, on_nodes, homes }
     }
 
     /// Makes each member share the fate of its node.
     pub(super) fn follow(&mut self, inner: &mut Inner) {
+        for (member, node) in &self.on_nodes {
+            let (now, machine) = (inner.now, inner.machine(node));
+            let (hangs, is_cut) = (machine.life == Life::Hangs, now < machine.nic_cut_until);
+            match machine.power && machine.life != Life::Boots {
+                true => inner.share_fate(*member, hangs, is_cut),
+                false => inner.evict(*member),
+            }
+        }
         for (instance, member) in self.instances.iter().filter_map(|it| Some((it, it.member?))) {
             let machine = inner.array.home_of(instance).map(|node| &inner.machines[node]);
             let machine = machine.filter(|it| it.power && it.life != Life::Boots && it.epoch.0 > 0);
@@ -37,18 +49,9 @@ impl Inside {
             if self.homes[&member].0 != home.0 {
                 inner.court.scene.sometimes("a member returns on a spare");
             }
-            let (is_cut, next) =
-                (inner.now < cut_until || !inner.array.is_connected(&home.0), inner.now + UNTIL_NEXT);
+            let is_cut = inner.now < cut_until || !inner.array.is_connected(&home.0);
             self.homes.insert(member, home);
-            let process = inner.process(member);
-            process.homeless = hangs;
-            if hangs {
-                process.paused_until = next;
-            }
-            if is_cut {
-                inner.isolate(member, UNTIL_NEXT);
-                inner.cut_nodes.extend(inner.machines.keys().map(|node| ((node.clone(), member), next)));
-            }
+            inner.share_fate(member, hangs, is_cut);
         }
     }
 
@@ -57,12 +60,14 @@ impl Inside {
         let homes = self.instances.iter().filter_map(|instance| inner.array.home_of(instance));
         let works = |node: &&NodeId| {
             let machine = &inner.machines[*node];
-            let runs = machine.kernel_answers() && machine.epoch.0 > 0
+            let is_own = self.on_nodes.values().any(|own| own == *node);
+            let runs = machine.kernel_answers() && (is_own || machine.epoch.0 > 0)
                 || machine.power && machine.life == Life::Boots;
-            runs && inner.now >= machine.nic_cut_until && inner.array.is_connected(node)
+            runs && inner.now >= machine.nic_cut_until && (is_own || inner.array.is_connected(node))
         };
-        let (working, broken): (Vec<&NodeId>, Vec<&NodeId>) = homes.partition(works);
-        if working.len() * 2 > self.instances.len() {
+        let (working, broken): (Vec<&NodeId>, Vec<&NodeId>) =
+            homes.chain(self.on_nodes.values()).partition(works);
+        if working.len() * 2 > self.instances.len() + self.on_nodes.len() {
             return;
         }
         for node in Vec::from_iter(broken.into_iter().cloned()) {
@@ -79,7 +84,8 @@ impl Inside {
 
     /// Members that do not run.
     pub(super) fn missing(&self, inner: &Inner) -> impl Iterator<Item = String> {
-        let missing = self.homes.keys().filter(|member| !inner.processes[member].is_up());
+        let missing =
+            self.homes.keys().chain(self.on_nodes.keys()).filter(|member| !inner.processes[member].is_up());
         missing.map(|member| format!("{member} has not come back"))
     }
 }
@@ -93,6 +99,19 @@ pub(super) fn note_reasons(inner: &Inner, view: &policies::View) {
 }
 
 impl Inner {
+    fn share_fate(&mut self, member: MemberId, hangs: bool, is_cut: bool) {
+        let next = self.now + UNTIL_NEXT;
+        let process = self.process(member);
+        process.homeless = hangs;
+        if hangs {
+            process.paused_until = next;
+        }
+        if is_cut {
+            self.isolate(member, UNTIL_NEXT);
+            self.cut_nodes.extend(self.machines.keys().map(|node| ((node.clone(), member), next)));
+        }
+    }
+
     /// Its node is off or has lost the volume, and with it what was not synced.
     fn evict(&mut self, member: MemberId) {
         let leads = self.court.scene.state.leadership.is_some_and(|leadership| leadership.member == member);

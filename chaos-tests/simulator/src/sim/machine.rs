@@ -72,7 +72,7 @@ pub struct Machine {
     /// Milliseconds from the command to the end of power.
     pub off_time: u64,
     gasp: Option<LastGasp>,
-    last_write: u64,
+    pub(super) last_write: u64,
 }
 
 impl Machine {
@@ -329,6 +329,9 @@ impl Inner {
         if machine.power {
             machine.power = false;
             self.drop_sessions(node);
+            if let Some(holder) = self.holders.nodes.get_mut(node) {
+                holder.lose_power();
+            }
             self.fact(Fact::Power { node: node.clone(), on: false });
         }
     }

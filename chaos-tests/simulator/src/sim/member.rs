@@ -6,13 +6,14 @@
 //! by [`Call`].
 
 use super::disk::Disk;
+use super::holder_link::Poll as HolderPoll;
 use super::libc::{self, Clock};
 use super::net::SimWire;
 use super::outside::SimOutside;
 use super::scene::Setup;
 use super::world::{Death, World};
 use checkers::{Answer, Fact};
-use policies::{DiskAnswer, DiskReport, Level, MemberId, NodeId, Proposal, View};
+use policies::{DiskAnswer, DiskReport, HolderAnswer, Input, Level, MemberId, NodeId, Proposal, View};
 use raft_store::ground::Ground;
 use raft_store::{Member, ProposeError, Settings, Store, StoreEvent, Tape};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use supervisor::executor::Executor;
 use supervisor::ingest::{Batch, Command, Counters, Ears, IngestError, Table};
 use supervisor::metrics::Metrics;
 use supervisor::runtime::Runtime;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{broadcast, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 /// How often silence is looked for: twice the product's step, which costs 20 ms of detection and halves the work.
@@ -31,6 +32,9 @@ const EARS_TICK: Duration = Duration::from_millis(20);
 
 /// How often the checkers read a member's view. Nobody else does here.
 const VIEW_EVERY: Duration = Duration::from_secs(1);
+
+/// Holders' reports that wait for the engine.
+const REPORTS_MAX: usize = 256;
 
 /// What a client asks a member for.
 #[derive(Debug)]
@@ -41,6 +45,8 @@ pub enum Call {
     Read { request: u64 },
     /// A question of a disk's guard, which left it at `asked`.
     Disk { node: NodeId, asked: u64, report: Option<DiskReport> },
+    /// A poll of a node's holder.
+    Hold(Box<HolderPoll>),
     /// Let this member learn, then vote.
     Admit(MemberId),
     /// Remove a member, once its successor votes.
@@ -171,7 +177,9 @@ impl Body {
         {
             return policies::causes(&error);
         }
-        tokio::spawn(self.answer(store.clone(), calls));
+        let ((reporter, reports), applied) = (mpsc::channel(REPORTS_MAX), broadcast::Sender::new(1));
+        let for_holders = ForHolders { reports: reporter, applied: applied.clone() };
+        tokio::spawn(self.answer(store.clone(), for_holders, calls));
         if self.setup.tends_concerns {
             tokio::spawn(supervisor::concerns::tend(store.clone()));
             tokio::spawn(super::copies::tell_warnings(world.clone(), store.clone()));
@@ -198,9 +206,9 @@ impl Body {
         let (_, questions) = mpsc::channel(1);
         let runtime = Runtime {
             questions,
-            reports: mpsc::channel(1).1,
+            reports,
             store: store.clone(),
-            events: self.overhear(events),
+            events: self.overhear(events, applied),
             ears,
             heard,
             executor: Executor::new(store, Arc::clone(&outside)),
@@ -223,6 +231,7 @@ impl Body {
     fn overhear(
         &self,
         mut events: mpsc::UnboundedReceiver<StoreEvent>,
+        applied: broadcast::Sender<()>,
     ) -> mpsc::UnboundedReceiver<StoreEvent> {
         let (to, overheard) = mpsc::unbounded_channel();
         let (world, member, life) = (self.world.clone(), self.member, self.life);
@@ -230,6 +239,8 @@ impl Body {
             while let Some(event) = events.recv().await {
                 let fact = match &event {
                     StoreEvent::Applied { index, proposal } => {
+                        // No poll may be open.
+                        applied.send(()).ok();
                         Some(Fact::Applied { member, index: *index, proposal: Arc::clone(proposal) })
                     }
                     StoreEvent::Installed(state) => {
@@ -254,14 +265,15 @@ impl Body {
     fn answer(
         &self,
         store: Store,
+        for_holders: ForHolders,
         mut calls: mpsc::UnboundedReceiver<Call>,
     ) -> impl Future<Output = ()> + Send + 'static {
         let (world, member, life) = (self.world.clone(), self.member, self.life);
         async move {
             while let Some(call) = calls.recv().await {
-                let (world, store) = (world.clone(), store.clone());
+                let (world, store, for_holders) = (world.clone(), store.clone(), for_holders.clone());
                 tokio::spawn(async move {
-                    let served = serve(&store, call).await;
+                    let served = serve(&store, &for_holders, call).await;
                     world.with(|inner| match served {
                         Some(Served::Answer { request, answer }) if inner.process(member).is(life) => {
                             inner.fact(Fact::Answered { request, answer });
@@ -269,6 +281,9 @@ impl Body {
                         Some(Served::Removed(old)) if inner.process(member).is(life) => inner.retire(old),
                         Some(Served::Disk { node, asked, answer }) if inner.process(member).is(life) => {
                             inner.tell_guard(node, asked, answer);
+                        }
+                        Some(Served::Hold(poll, answer)) if inner.process(member).is(life) => {
+                            inner.answer_holder(&poll, answer.as_ref());
                         }
                         Some(_) | None => {}
                     });
@@ -295,13 +310,21 @@ async fn show(world: World, mut viewed: watch::Receiver<Arc<View>>) {
     }
 }
 
+#[derive(Clone)]
+struct ForHolders {
+    reports: mpsc::Sender<Input>,
+    /// Wakes open polls, in place of the history.
+    applied: broadcast::Sender<()>,
+}
+
 enum Served {
+    Hold(Box<HolderPoll>, Option<HolderAnswer>),
     Answer { request: u64, answer: Answer },
     Removed(MemberId),
     Disk { node: NodeId, asked: u64, answer: Option<DiskAnswer> },
 }
 
-async fn serve(store: &Store, call: Call) -> Option<Served> {
+async fn serve(store: &Store, for_holders: &ForHolders, call: Call) -> Option<Served> {
     match call {
         Call::Propose { request, proposal } => {
             let answer = match store.propose((*proposal).clone()).await {
@@ -326,6 +349,13 @@ async fn serve(store: &Store, call: Call) -> Option<Served> {
         Call::Disk { node, asked, report } => {
             let answer = supervisor::disks::answer(store, &node, report).await.ok();
             Some(Served::Disk { node, asked, answer })
+        }
+        Call::Hold(poll) => {
+            let (reports, news, known) =
+                (&for_holders.reports, for_holders.applied.subscribe(), poll.known.clone());
+            let answer =
+                supervisor::holders::poll(store, reports, news, &poll.node, &poll.report, known).await;
+            Some(Served::Hold(poll, answer))
         }
         Call::Admit(member) => {
             drop(store.add_learner(address(member)).await);

@@ -13,6 +13,7 @@
 //!   world    one clock, one queue; net, disk, machine, array, outside: what members touch
 //!   member   one life: the product on a tokio runtime of its own, whose clock is paused
 //!   trouble  what each fault means; copies, inside, witness: what only those modes have
+//!   services what the mode `services` draws; service_faults, and holder*: a model of each node's holder
 //! ../checkers judge every fact
 //! ```
 #![allow(
@@ -29,6 +30,8 @@ pub mod dice;
 pub mod disk;
 pub mod fault;
 mod guard;
+mod holder;
+mod holder_link;
 mod inside;
 pub mod libc;
 pub mod machine;
@@ -37,6 +40,8 @@ pub mod net;
 pub mod outside;
 pub mod scene;
 pub mod script;
+mod service_faults;
+pub mod services;
 pub mod simulation;
 mod small;
 pub mod story;

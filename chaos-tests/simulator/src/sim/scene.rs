@@ -36,11 +36,11 @@ pub struct Inventory {
     pub keys: BTreeMap<NodeId, Key>,
 }
 
-fn name<T: std::str::FromStr>(text: &str) -> T
+pub(super) fn name<T: std::str::FromStr>(text: &str) -> T
 where
     T::Err: std::fmt::Debug,
 {
-    #[expect(clippy::expect_used, reason = "names are written in this file")]
+    #[expect(clippy::expect_used, reason = "the simulator writes all names")]
     text.parse().expect("a good name")
 }
 
@@ -57,7 +57,7 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> Inventory {
         let provider: ProviderId = name(kind);
         let token = sealed(seal, Secret::ProviderToken(&provider), b"token");
         let url = "http://sim".to_owned();
-        let kind = match has_disks && kind == "array" {
+        let kind = match (has_disks || script.mode == Mode::Services) && kind == "array" {
             true => ProviderKind::Iscsi { url, ca: None, token },
             false => ProviderKind::Rack { url, token },
         };
@@ -97,6 +97,9 @@ pub fn inventory(seal: &Seal, script: &Script, dice: &mut Dice) -> Inventory {
             member: is_inside.then_some(MemberId(number + 1)),
             disk: None,
         });
+    }
+    if script.mode == Mode::Services {
+        script.site.describe(&mut documents);
     }
     documents.policies.push(PolicyDocument { name: name("sim"), policy: script.policy.clone() });
     Inventory { documents, keys }

@@ -9,6 +9,7 @@ use super::array::Manner;
 use super::dice::Dice;
 use super::fault::{Fault, Order};
 use super::machine::Mood;
+use super::services::{self, Site};
 use super::small;
 use super::world::Death;
 use policies::{After, MemberId, Millis, NodeId, Policy};
@@ -26,12 +27,14 @@ pub enum Mode {
     Inside,
     /// Instances run from local disks that are mirrored; nothing may be lost without leave.
     Disks,
+    /// Holders mount volumes, add addresses and start units; each has one holder, and every service must come back.
+    Services,
 }
 
 impl Mode {
     /// A small rack for a short time, which counts from the moment at which the cluster is formed.
     pub fn is_small(self) -> bool {
-        matches!(self, Mode::Copies | Mode::Inside | Mode::Disks)
+        matches!(self, Mode::Copies | Mode::Inside | Mode::Disks | Mode::Services)
     }
 }
 
@@ -43,6 +46,7 @@ impl std::fmt::Display for Mode {
             Mode::Copies => "copies",
             Mode::Inside => "inside",
             Mode::Disks => "disks",
+            Mode::Services => "services",
         })
     }
 }
@@ -82,6 +86,8 @@ pub struct Script {
     pub faults: Vec<(u64, Fault)>,
     /// Until when, in ms.
     pub end: u64,
+    /// Only in the mode `services`.
+    pub site: Site,
 }
 
 /// The names of the nodes, in the order of the inventory.
@@ -257,6 +263,7 @@ impl Script {
             Mode::Copies => return small::with_copies(seed),
             Mode::Inside => return small::inside(seed),
             Mode::Disks => return small::with_disks(seed),
+            Mode::Services => return services::draw(seed),
         };
         let mut script = Script {
             seed,
@@ -274,6 +281,7 @@ impl Script {
             nodes: vec![],
             faults: vec![],
             end: END,
+            site: Site::default(),
         };
         for _ in 0..instances + spares {
             let off_time = *dice.one_of(&[0, 10, 50, 300]);

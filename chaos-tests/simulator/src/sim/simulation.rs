@@ -79,7 +79,7 @@ pub fn play(script: Script, only: Option<&[usize]>, until: Option<u64>, lines: b
         match mode {
             _ if until.is_some() => {}
             Mode::Safety | Mode::Disks => {}
-            Mode::Liveness | Mode::Inside => simulation.recover(),
+            Mode::Liveness | Mode::Inside | Mode::Services => simulation.recover(),
             Mode::Copies => simulation.settle(),
         }
     }
@@ -104,7 +104,10 @@ impl Simulation {
             tends_concerns: script.mode.is_small(),
         };
         let mut checkers = all();
-        if script.mode == Mode::Inside {
+        if script.mode == Mode::Services {
+            checkers.extend(checkers::of_services());
+        }
+        if script.mode == Mode::Inside || script.site.has_members {
             checkers.push(Box::<Quorum>::default());
         }
         if script.mode == Mode::Disks {
@@ -116,7 +119,7 @@ impl Simulation {
         let simulation = Simulation {
             world,
             setup: Arc::new(setup),
-            inside: Inside::of(&inventory.documents.instances),
+            inside: Inside::of(&inventory.documents),
             quantum: if script.mode.is_small() { QUANTUM_SMALL } else { QUANTUM },
             inventory,
             lives: BTreeMap::new(),
@@ -142,14 +145,19 @@ impl Simulation {
             let waits = !carries && hot > 0;
             hot -= u64::from(waits);
             let epoch = if waits { Epoch::STANDBY } else { Epoch(u64::from(carries)) };
-            let mut machine = Machine::new(name.clone(), key.clone(), carries || waits, epoch);
+            let mut machine = match script.mode == Mode::Services {
+                true => Machine::new(name.clone(), key.clone(), true, Epoch(0)),
+                false => Machine::new(name.clone(), key.clone(), carries || waits, epoch),
+            };
             (machine.boot_time, machine.off_time) = (*boot_time, *off_time);
             machine.bmc_dies_with_power = *shared && carries;
             inner.machines.insert(name.clone(), machine);
         }
         for instance in &self.inventory.documents.instances {
             let vlans = instance.networks.first().and_then(Network::vlans);
-            if let (Some(volume), Some(vlans)) = (instance.volumes.first(), vlans) {
+            if instance.is_held() {
+                inner.array.place_held(instance);
+            } else if let (Some(volume), Some(vlans)) = (instance.volumes.first(), vlans) {
                 inner.array.place(&instance.name, &volume.volume, vlans.vlan, &instance.node);
             }
         }
@@ -160,6 +168,9 @@ impl Simulation {
             if script.mode == Mode::Disks {
                 let is_enabled = inner.machine(&name).epoch == Epoch(1);
                 inner.guard_for_ever(name.clone(), is_enabled);
+            }
+            if script.mode == Mode::Services {
+                inner.hold_for_ever(name.clone());
             }
             if script.hot > 0 {
                 inner.wait_for_ever(name, Dice::new(hot.draw()));
@@ -220,8 +231,12 @@ impl Simulation {
             let state = &inner.court.scene.state;
             state.instances.values().all(|it| state.nodes[&it.node].verdict == policies::Verdict::Healthy)
         };
-        self.insist(|_| {}, |simulation| simulation.world.with(is_watched))
-            || self.give_up("nodes are not heard")
+        if !self.insist(|_| {}, |simulation| simulation.world.with(is_watched)) {
+            return self.give_up("nodes are not heard");
+        }
+        let runs =
+            |simulation: &Simulation| simulation.world.with(|inner| simulation.stopped(inner).is_empty());
+        self.insist(|_| {}, runs) || self.give_up("the services do not start")
     }
 
     fn give_up(&self, why: &str) -> bool {
@@ -357,7 +372,7 @@ impl Simulation {
     fn recover(&mut self) {
         let script = self.script.clone();
         self.world.with(|inner| heal(inner, &script));
-        let end = self.now + RECOVERY * 1000;
+        let (healed, end) = (self.now, self.now + RECOVERY * 1000);
         let mut next = self.now;
         while self.now < end {
             if self.now >= next {
@@ -365,6 +380,9 @@ impl Simulation {
                 self.world.with(|inner| {
                     self.inside.revive(inner);
                     tend(inner, &script);
+                    if script.mode == Mode::Services {
+                        inner.repair_nodes(self.now - healed);
+                    }
                 });
             }
             self.step();
@@ -382,7 +400,16 @@ impl Simulation {
     fn broken(&self, inner: &mut Inner) -> Vec<String> {
         let mut broken = sick(inner);
         broken.extend(self.inside.missing(inner));
+        broken.extend(self.stopped(inner));
         broken
+    }
+
+    /// Held instances that do not run.
+    fn stopped(&self, inner: &Inner) -> Vec<String> {
+        match self.script.mode == Mode::Services {
+            true => inner.missing_services(&self.inventory.documents.instances),
+            false => vec![],
+        }
     }
 
     /// Stops the clones, and waits until every member takes part again or a loss is reported.
@@ -488,13 +515,19 @@ fn heal(inner: &mut Inner, script: &Script) {
         machine.mood = if spare { Mood::Honest } else { machine.mood };
         machine.bmc_dies_with_power = false;
     }
+    if script.mode == Mode::Services {
+        inner.heal_services();
+    }
 }
 
 /// Fewer than half of the members never come back; but not while one is being replaced, for then who votes is in flux, and
-/// not those that return with their instances.
+/// not those that return with their instances or nodes.
 fn lose_some(inner: &mut Inner, script: &Script) {
     let replaces = |fault: &Fault| matches!(fault, Fault::Order(Order::Replace { .. }));
-    if script.mode == Mode::Inside || script.faults.iter().any(|(_, fault)| replaces(fault)) {
+    if script.mode == Mode::Inside
+        || script.site.has_members
+        || script.faults.iter().any(|(_, fault)| replaces(fault))
+    {
         return;
     }
     let first = inner.dice.between(1, script.members);
@@ -510,8 +543,11 @@ fn tend(inner: &mut Inner, script: &Script) {
     if !state.armed.armed {
         inner.propose("operator", Command::Arm { reason: "sim".to_owned() });
     }
-    evacuate_by_hand(inner, &state);
-    restock(inner, &state);
+    let has_warm_spares = script.mode == Mode::Services;
+    evacuate_by_hand(inner, &state, has_warm_spares);
+    if !has_warm_spares {
+        restock(inner, &state);
+    }
     let wanted = script.policy.clone();
     if state.policies.iter().any(|(name, record)| name.as_str() == "sim" && record.policy != wanted) {
         inner.change_policy(|now| *now = wanted);
@@ -535,7 +571,7 @@ fn tend(inner: &mut Inner, script: &Script) {
             inner.propose("operator", Command::Evacuate { instance, reason: "sim".to_owned() });
         }
         // A spare that somebody switched on does not fit; they switch it off again.
-        if record.state == NodeState::Spare {
+        if record.state == NodeState::Spare && !has_warm_spares {
             inner.lose_power(name);
         }
     }
@@ -551,13 +587,13 @@ fn restock(inner: &mut Inner, state: &ClusterState) {
 }
 
 /// When most nodes are silent the program holds, by design, for it is probably its own network. That they are really dead
-/// only a human can tell, who then orders what is to be moved.
-fn evacuate_by_hand(inner: &mut Inner, state: &ClusterState) {
+/// only a human can tell, who then orders what is to be moved. `needs_majority`: half of them are not enough.
+fn evacuate_by_hand(inner: &mut Inner, state: &ClusterState, needs_majority: bool) {
     let now = inner.now;
     let dead = |inner: &mut Inner, node: &NodeId| !inner.machine(node).is_well(now);
     let records: Vec<&InstanceRecord> = state.instances.values().collect();
     let sick: Vec<&&InstanceRecord> = records.iter().filter(|record| dead(inner, &record.node)).collect();
-    if sick.len() * 2 < records.len() {
+    if sick.len() * 2 < records.len() + usize::from(needs_majority) {
         return;
     }
     for record in sick {

@@ -11,9 +11,9 @@ use policies::{MemberId, Millis, NodeId};
 /// No node fails before this, in ms, so that snapshots can come first.
 const CALM: u64 = 600;
 /// A hang that does not end, in ms.
-const FOR_EVER: u64 = 1_000_000;
+pub(super) const FOR_EVER: u64 = 1_000_000;
 
-fn rack(dice: &mut Dice, seed: u64, mode: Mode, members: u64, instances: u64) -> Script {
+pub(super) fn rack(dice: &mut Dice, seed: u64, mode: Mode, members: u64, instances: u64) -> Script {
     let spares = 2;
     let mut policy = policy(dice, Mode::Liveness);
     policy.fencing.power_effect_max = Millis(2_000);
@@ -35,6 +35,7 @@ fn rack(dice: &mut Dice, seed: u64, mode: Mode, members: u64, instances: u64) ->
         nodes: (0..instances + spares).map(|_| node(dice)).collect(),
         faults: vec![],
         end: 0,
+        site: Default::default(),
     }
 }
 

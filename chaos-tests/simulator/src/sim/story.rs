@@ -24,6 +24,9 @@ pub fn script(script: &Script) -> String {
         if script.tokens { "compared" } else { "not compared" },
         script.snapshot_after,
     ));
+    if script.mode == Mode::Services {
+        line(format!("{:?}, {:?}", script.site, script.policy.services));
+    }
     for (number, (at, fault)) in script.faults.iter().enumerate() {
         line(format!("{number:>3}  {:>8.3}  {fault}", *at as f64 / 1e3));
     }
@@ -127,6 +130,7 @@ fn phrases(fault: &Fault) -> Vec<(u64, String)> {
         | Fault::Bmc { .. }
         | Fault::SelfBoot { .. }
         | Fault::Stall { .. }
+        | Fault::Service(_)
         | Fault::Provider { .. } => vec![],
     }
 }

@@ -93,6 +93,7 @@ impl Inner {
                 self.start_clone(member, as_file, takes_address);
             }
             Fault::Blackout { length, starts_all } => self.black_out(length * MS, starts_all),
+            Fault::Service(fault) => self.happen_to_service(fault),
             Fault::Stall { node, length } => drop(self.disks.stalled.insert(node, self.now + length * MS)),
             other @ (Fault::Hang { .. }
             | Fault::AgentDies { .. }
@@ -165,6 +166,7 @@ impl Inner {
             | Fault::Lossy { .. }
             | Fault::SlowDisk { .. }
             | Fault::Stall { .. }
+            | Fault::Service(_)
             | Fault::FailingDisk { .. } => {}
         }
     }

@@ -37,6 +37,7 @@ impl World {
             machines: BTreeMap::new(),
             array: Array::default(),
             disks: Default::default(),
+            holders: Default::default(),
             cut_nodes: BTreeMap::new(),
             requests: 0,
             trap: None,
@@ -163,6 +164,7 @@ pub struct Inner {
     /// Storage, switch and boot service.
     pub array: Array,
     pub disks: super::guard::Disks,
+    pub holders: super::holder::Holders,
     /// Ways between a node and a member that are cut, until this time: heartbeats, and questions to the kernel.
     pub cut_nodes: BTreeMap<(NodeId, MemberId), u64>,
     /// Requests of clients so far.
@@ -234,7 +236,13 @@ impl Inner {
             Fact::Died { member, how } => self.trace.tell(now, || format!(">    {member} dies ({how})")),
             Fact::Warned { .. } => self.trace.tell(now, || format!("is   {fact}")),
             Fact::Sent { member, deed, .. } => self.trace.tell(now, || format!("do   {deed} ({member})")),
-            Fact::Power { .. } | Fact::Session { .. } | Fact::Port { .. } | Fact::Mounted { .. } => {
+            Fact::Power { .. }
+            | Fact::Session { .. }
+            | Fact::Port { .. }
+            | Fact::Mounted { .. }
+            | Fact::Has { .. }
+            | Fact::Released { .. }
+            | Fact::GaveUp { .. } => {
                 self.trace.tell(now, || fact.to_string().replacen("world  ", "is   ", 1));
             }
             Fact::Applied { index, proposal, .. } => {

@@ -17,9 +17,14 @@ fn play(seed: &str, mode: &str) -> (String, u64) {
 
 #[test]
 fn the_same_seed_gives_the_same_history_in_every_process() {
-    for (seed, mode) in
-        [("1", "safety"), ("18", "safety"), ("3", "liveness"), ("4", "copies"), ("5", "inside")]
-    {
+    for (seed, mode) in [
+        ("1", "safety"),
+        ("18", "safety"),
+        ("3", "liveness"),
+        ("4", "copies"),
+        ("5", "inside"),
+        ("6", "services"),
+    ] {
         let first = play(seed, mode);
         assert_eq!(first, play(seed, mode), "seed {seed}");
         assert!(first.1 > 300, "seed {seed} has only {} facts", first.1);

@@ -1,0 +1,186 @@
+//! What a seed decides in the mode `services`: two held instances, two spares, and a few episodes of faults that meet.
+
+use super::dice::Dice;
+use super::fault::{Fault, NodeFault, Order, Role, ServiceFault};
+use super::machine::Mood;
+use super::scene::name;
+use super::script::{Mode, Script, death, manner, member};
+use super::small::{FOR_EVER, rack};
+use core::net::{IpAddr, Ipv4Addr};
+use policies::{
+    Address, Cidr, Documents, MemberId, Millis, Mount, Network, Provider, ProviderKind, SharedVolume,
+};
+
+/// The address that operators move between the instances. It lies behind no port.
+pub(super) const FLOATING: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 99));
+
+/// How the instances and members are set up.
+#[derive(Clone, Debug, Default)]
+pub struct Site {
+    /// For each instance: whether its volume can be revoked, and whether its address lies behind a port.
+    pub instances: Vec<(bool, bool)>,
+    /// The members run on the first three nodes.
+    pub has_members: bool,
+}
+
+/// The third byte of an address is the VLAN of its instance's network, or 0.
+pub(super) fn vlan_of(ip: IpAddr) -> Option<u16> {
+    match ip {
+        IpAddr::V4(ip) => Some(u16::from(ip.octets()[2])).filter(|vlan| *vlan > 0),
+        IpAddr::V6(_) => None,
+    }
+}
+
+pub(super) fn floating_address() -> Address {
+    Address {
+        address: Cidr { ip: FLOATING, prefix: 24 },
+        link: Some(name("eth1")),
+        vlan: Some(7),
+        gateway: None,
+    }
+}
+
+impl Site {
+    /// Turns the usual instances into held ones.
+    pub(super) fn describe(&self, documents: &mut Documents) {
+        let mut volumes = std::collections::BTreeMap::new();
+        for ((instance, (is_revocable, has_port)), host) in
+            documents.instances.iter_mut().zip(&self.instances).zip(10..)
+        {
+            instance.boot = None;
+            instance.networks.retain(|_| *has_port);
+            let vlan = instance.networks.first().and_then(Network::vlans).map_or(0, |it| it.vlan as u8);
+            let address = Cidr { ip: [10, 0, vlan, host].into(), prefix: 24 };
+            instance.addresses = vec![Address { address, link: None, vlan: None, gateway: None }];
+            let volume = instance.volumes[0].volume.clone();
+            if !is_revocable {
+                instance.volumes[0].provider = name("nas");
+                let url = Some(name(&format!("nfs://nas/{volume}")));
+                volumes.insert(volume.clone(), SharedVolume { url, wwid: None });
+            }
+            let path = name("/srv/data");
+            instance.mounts = vec![Mount { volume, path, file_system: None, partition: None, options: None }];
+            instance.units = vec![name("db.service")];
+        }
+        // The other instance may be one that isolation alone can fence.
+        documents.instances[0].addresses.push(floating_address());
+        if !volumes.is_empty() {
+            documents.providers.push(Provider { name: name("nas"), kind: ProviderKind::Shared { volumes } });
+        }
+        for (node, number) in documents.nodes.iter_mut().zip(1..) {
+            node.member = (self.has_members && number <= 3).then_some(MemberId(number));
+            node.ports.retain(|_| self.instances.iter().any(|(_, has_port)| *has_port));
+        }
+    }
+}
+
+pub(super) fn draw(seed: u64) -> Script {
+    let dice = &mut Dice::of(seed, "services");
+    let mut script = rack(dice, seed, Mode::Services, 3, 2);
+    let kinds = [(false, false), (false, false), (true, true), (true, true), (true, false), (false, true)];
+    let instances = vec![*dice.one_of(&kinds), *dice.one_of(&kinds)];
+    script.site = Site { instances, has_members: dice.chance(350) };
+    script.end = 22_000;
+    script.policy.takeover.shutdown_deadline = Millis(dice.between(2_000, 4_000));
+    let services = &mut script.policy.services;
+    (services.moves, services.power_on) = (dice.chance(600), dice.chance(500));
+    let mut faults = vec![];
+    let has_cold_spare = dice.chance(350);
+    if has_cold_spare {
+        faults.push((0, Fault::Order(Order::Fence(name("s03")))));
+        faults.push((1_500, Fault::Order(Order::ReleaseAll)));
+    }
+    if dice.chance(700) {
+        faults.extend((2..7).map(|round| (round * 3_000, Fault::Service(ServiceFault::ReturnSpares))));
+    }
+    for _ in 0..dice.between(2, 5) {
+        let at = dice.between(if has_cold_spare { 3_000 } else { 1_000 }, script.end - 5_000);
+        faults.extend(episode(dice, &script, at));
+    }
+    faults.sort_by_key(|(at, _)| *at);
+    let returns = script.site.instances[1] == (true, true) && Dice::of(seed, "old mount").chance(200);
+    script.faults = if returns { return_to_old_mount() } else { faults };
+    script
+}
+
+/// Too rare by chance: a node is fenced by isolation alone, cannot unmount, is released unseen, and is to get its instance back.
+fn return_to_old_mount() -> Vec<(u64, Fault)> {
+    let at_home = |fault| (1_000, Fault::Service(ServiceFault::Node(Role::Home(1), fault)));
+    vec![
+        at_home(NodeFault::CannotUnmount(15_000)),
+        at_home(NodeFault::Bmc(Mood::Dead, 5_500)),
+        at_home(NodeFault::Evacuate),
+        (6_000, Fault::Service(ServiceFault::ReturnSpares)),
+        (12_000, Fault::Service(ServiceFault::Move { instance: 1, to: Some(Role::Vacated) })),
+    ]
+}
+
+/// Something that needs the holders, and up to two faults around it.
+fn episode(dice: &mut Dice, script: &Script, at: u64) -> Vec<(u64, Fault)> {
+    let instance = dice.between(0, script.instances - 1);
+    let (length, soon) = (dice.between(1_000, 15_000), at + dice.between(200, 2_500));
+    let at_home = |fault| Fault::Service(ServiceFault::Node(Role::Home(instance), fault));
+    let now = |fault| vec![(at, Fault::Service(fault))];
+    let moved = |to| ServiceFault::Move { instance, to };
+    let mut faults = match dice.between(0, 15) {
+        0 => vec![(at, at_home(NodeFault::Hang(FOR_EVER)))],
+        1 => vec![(at, at_home(NodeFault::Bmc(Mood::Dead, length))), (at, at_home(NodeFault::Hang(length)))],
+        2 => vec![(at, at_home(NodeFault::Bmc(Mood::Dead, length))), (at, at_home(NodeFault::Evacuate))],
+        3 | 4 => now(moved(None)),
+        5 => vec![(at, Fault::Service(moved(None))), (soon, Fault::Service(moved(Some(Role::Vacated))))],
+        6 => vec![(at, at_home(*dice.one_of(&[NodeFault::Drain, NodeFault::Evacuate, NodeFault::Fence])))],
+        7 => now(ServiceFault::Fails { instance, everywhere: dice.chance(700), length }),
+        8 => vec![
+            (at, at_home(*dice.one_of(&[NodeFault::Hang(FOR_EVER), NodeFault::Drain]))),
+            (at, Fault::Service(ServiceFault::Fails { instance, everywhere: true, length })),
+        ],
+        9 | 10 => now(ServiceFault::Redescribe),
+        11 | 12 => now(ServiceFault::MoveAddress),
+        13 => now(ServiceFault::PowerCut { length: dice.between(200, 2_000), starts_all: dice.chance(300) }),
+        14 => {
+            vec![(at, at_home(NodeFault::Reboot)), (at + dice.between(0, 400), Fault::Service(moved(None)))]
+        }
+        _ => vec![(at, at_home(node_fault(dice)))],
+    };
+    for _ in 0..dice.between(0, 2) {
+        let near = (at + dice.between(0, 1_200)).saturating_sub(400);
+        let length = dice.between(200, 5_000);
+        faults.push(match dice.between(0, 13) {
+            0..=4 => (near, at_home(node_fault(dice))),
+            5..=8 => (near, Fault::Service(ServiceFault::Node(Role::Spare, node_fault(dice)))),
+            9 | 10 => (at, Fault::Service(ServiceFault::UnseatLeaders { length })),
+            11 => (near, Fault::Die { member: member(dice, script), death: death(dice), down: length }),
+            12 => {
+                (near, Fault::Provider { device: usize::from(dice.byte() % 2), manner: manner(dice), length })
+            }
+            _ => (at + dice.between(0, 60), Fault::Order(Order::CancelAny)),
+        });
+    }
+    faults
+}
+
+/// No BMC lies: only its word keeps a node from a shared volume.
+fn node_fault(dice: &mut Dice) -> NodeFault {
+    let length = *dice.one_of(&[500, 2_000, 5_000, 14_000]) + dice.between(0, 1_000);
+    let mood = *dice.one_of(&[Mood::Dead, Mood::Late, Mood::Refuses, Mood::Slow(500)]);
+    *dice.one_of(&[
+        NodeFault::Hang(length),
+        NodeFault::Reboot,
+        NodeFault::PowerLoss,
+        NodeFault::Nic(length),
+        NodeFault::AgentDies(length),
+        NodeFault::Bmc(mood, length),
+        NodeFault::Maintain(length),
+        NodeFault::HolderPaused(length),
+        NodeFault::HolderPaused(length),
+        NodeFault::HolderDies(50),
+        NodeFault::HolderDies(length),
+        NodeFault::RequestsLost(length),
+        NodeFault::AnswersLost(length),
+        NodeFault::Erratic(length),
+        NodeFault::Erratic(length),
+        NodeFault::CannotMount(length),
+        NodeFault::CannotUnmount(length),
+        NodeFault::SlowStart(length),
+    ])
+}

@@ -1,0 +1,142 @@
+//! The holders of a small world whose instance is held. A mount of its shared volume counts as access to it.
+//!
+//! A poll is answered in one move. An answer that is late is the same as a holder that is slow to act on it.
+
+use super::cluster::{instance, node};
+use super::world::World;
+use policies::*;
+
+/// What matters of a [`HolderOrder`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Order {
+    Hold(Epoch),
+    Release(Option<LogIndex>),
+    Wait,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Empty { released: Option<LogIndex> },
+    Running(Epoch),
+    Stopping(Epoch),
+}
+
+/// What a holder would report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Snapshot {
+    stage: Stage,
+    /// Counts the changes of `stage`, which is all that the order of reports must tell.
+    sequence: u64,
+    /// The first entry of the leadership that has answered it last.
+    seen: LogIndex,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Holder {
+    order: Order,
+    now: Snapshot,
+    /// A copy of a report that is still on its way.
+    pub(crate) delayed: Option<Snapshot>,
+    /// Its node hangs, with whatever it has mounted.
+    pub(crate) hangs: bool,
+}
+
+impl Holder {
+    /// The first node runs the instance, and the others are warm spares.
+    pub(crate) fn new(place: usize) -> Holder {
+        let (order, stage) = match place {
+            0 => (Order::Hold(Epoch(1)), Stage::Running(Epoch(1))),
+            _ => (Order::Release(None), Stage::Empty { released: None }),
+        };
+        Holder { order, now: Snapshot { stage, sequence: 0, seen: LogIndex(0) }, delayed: None, hangs: false }
+    }
+
+    pub(crate) fn status(&self) -> HolderStatus {
+        self.now.status()
+    }
+
+    fn enter(&mut self, stage: Stage) {
+        self.now.sequence += u64::from(self.now.stage != stage);
+        self.now.stage = stage;
+    }
+}
+
+impl Snapshot {
+    fn status(self) -> HolderStatus {
+        let holding = |epoch, state| Holding {
+            instance: instance(0),
+            epoch,
+            volumes: [Volume { provider: "p".parse().unwrap(), volume: "v1".parse().unwrap() }].into(),
+            addresses: [].into(),
+            reached: Some(Milestone::CheckPassed),
+            state,
+            owners: Owners::default(),
+            warnings: vec![],
+        };
+        let (holding, released) = match self.stage {
+            Stage::Empty { released } => (None, released),
+            Stage::Running(epoch) => (Some(holding(epoch, ServiceState::Running)), None),
+            Stage::Stopping(epoch) => (Some(holding(epoch, ServiceState::Stopping { trouble: None })), None),
+        };
+        HolderStatus { holding, released, prepared: [(instance(0), Prepared::default())].into() }
+    }
+}
+
+impl World {
+    /// Members that answer holders: as for commands, only under a lease.
+    pub(crate) fn answering(&self) -> impl Iterator<Item = usize> {
+        let answers =
+            |member: &usize| self.members[*member].engine.leads().is_some() && self.may_send(*member);
+        (0..2).filter(|member| !self.is_idle(*member)).filter(answers)
+    }
+
+    pub(crate) fn poll(&mut self, place: usize, member: usize) {
+        let (engine, holder) = (&self.members[member].engine, &mut self.holders[place]);
+        holder.now.seen = LogIndex(engine.leads().unwrap().0);
+        holder.order = match engine.state().holder_order(&node(place), &holder.status()) {
+            HolderOrder::Hold(assignment) => Order::Hold(assignment.epoch),
+            HolderOrder::Release { token, .. } => Order::Release(token),
+            HolderOrder::Wait { .. } => Order::Wait,
+        };
+    }
+
+    /// One step under the order in force.
+    pub(crate) fn follow_order(&mut self, place: usize) {
+        let holder = &mut self.holders[place];
+        let next = match (holder.now.stage, holder.order) {
+            (Stage::Empty { .. }, Order::Hold(epoch)) => Stage::Running(epoch),
+            (Stage::Empty { .. } | Stage::Stopping(_), Order::Release(released)) => Stage::Empty { released },
+            (Stage::Empty { .. } | Stage::Stopping(_), _) => Stage::Empty { released: None },
+            (Stage::Running(epoch), Order::Hold(wanted)) if epoch == wanted => return,
+            (Stage::Running(_), Order::Wait) => return,
+            (Stage::Running(epoch), Order::Hold(_) | Order::Release(_)) => Stage::Stopping(epoch),
+        };
+        holder.enter(next);
+        self.ground.set_mounted(place, !matches!(next, Stage::Empty { .. }));
+    }
+
+    /// The present report arrives, or the delayed one.
+    pub(crate) fn report_holder(&mut self, place: usize, is_delayed: bool) {
+        let holder = &mut self.holders[place];
+        let sent = holder.delayed.take_if(|_| is_delayed).unwrap_or(holder.now);
+        let (sequence, seen, status) = (sent.sequence, sent.seen, sent.status());
+        let report = Box::new(HolderReport { boot: BootId(1), sequence, seen, status });
+        for member in Vec::from_iter(self.answering()) {
+            self.feed(member, Input::Holder { node: node(place), report: report.clone() });
+        }
+    }
+
+    pub(crate) fn delay_report(&mut self, place: usize) {
+        self.budget.delays -= 1;
+        self.holders[place].delayed = Some(self.holders[place].now);
+    }
+
+    /// The old node is judged failed. `hangs`: rightly; otherwise its holder goes on.
+    pub(crate) fn fail_old_node(&mut self, hangs: bool) {
+        self.budget.failures -= 1;
+        self.holders[0].hangs = hangs;
+        let leader = self.members[self.leader].engine.leads().unwrap();
+        let (verdict, evidence) = (Verdict::Failed(Cause::Silent), Evidence::default());
+        self.commit(Command::Lead { leader, step: Step::Judge { node: node(0), verdict, evidence } });
+    }
+}
