@@ -73,8 +73,10 @@ def type_in(name: str, command: str, is_over: Callable[[], bool] = lambda: False
     output, answered = b"", 0
     deadline = time.monotonic() + SECONDS_MAX
     pipe = subprocess.PIPE
+    # On a terminal without a size, psql would start a pager.
+    arguments = [*ssh(name, "-tt"), f"stty rows 100 columns 200; {command}"]
     with subprocess.Popen(
-        [*ssh(name, "-tt"), command], stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, bufsize=0, env=os.environ | {"TERM": "dumb"}
+        arguments, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, bufsize=0, env=os.environ | {"TERM": "dumb"}
     ) as session:
         assert session.stdin and session.stdout
         while not is_over() and time.monotonic() < deadline:

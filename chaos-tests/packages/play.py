@@ -64,12 +64,22 @@ def play(text: str, typed: str = "", on: str = "") -> list[str]:
             command = command.replace("ha-agent join ...", printed_join(name, "".join(outputs)))
         if command == "hactl spare list --watch":
             command = f"exec 3< <(exec timeout 120 {command} 2>&1); grep -m1 '^spare-1  *[a-z]*  *off ' <&3; kill $!"
+        if command.startswith("hactl instance add billing") or command == "poweroff":
+            # A reader is slower than the spare's first report.
+            until("the spare has checked itself", spare_is_ready)
         command = command.replace("node add", f"node add {OLD_BMC}")
         # There is no terminal at which to confirm.
         command = re.sub(r"evacuate (\S+)", r"\g<0> --yes \1", command)
         outputs.append(hosts[name].run(command, typed + "\n"))
     assert outputs, "this text has no commands"
     return outputs
+
+
+def spare_is_ready() -> bool:
+    """It has reported on every instance."""
+    instances = re.findall(r"^(orders|billing) ", first.attempt("hactl instance list").stdout, re.M)
+    spare = first.attempt("hactl node show spare-1 -o json").stdout
+    return bool(instances) and all(f'"{instance}": {{}}' in spare for instance in instances)
 
 
 def scrape() -> str:
