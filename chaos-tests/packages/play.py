@@ -63,7 +63,7 @@ def play(text: str, typed: str = "", on: str = "") -> list[str]:
         if command.startswith("ha-agent join ..."):
             command = command.replace("ha-agent join ...", printed_join(name, "".join(outputs)))
         if command == "hactl spare list --watch":
-            command = f"exec 3< <(exec timeout 120 {command} 2>&1); grep -m1 '^spare-1  *[a-z]*  *off ' <&3; kill $!"
+            command = f"exec 3< <(exec timeout 120 {command} 2>&1); grep -m1 '^spare-1  *[a-z]*  *cold ' <&3; kill $!"
         if command.startswith("hactl instance add billing") or command == "poweroff":
             # A reader is slower than the spare's first report.
             until("the spare has checked itself", spare_is_ready)
