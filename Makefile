@@ -54,7 +54,7 @@ build: ## Build everything that runs, optimised
 quick: ## Check what a change touches, in seconds: format, lints, quick tests (BASE=main: all that has come since main)
 	@.ci/quick
 
-test: tools fmt-check lint-scripts tidy clippy unit smoke real test-console ## Format, lints, all tests; installs what they need (.ci/tools)
+test: tools fmt-check lint-scripts tidy clippy unit smoke real test-console test-service ## Format, lints, all tests; installs what they need (.ci/tools)
 
 .PHONY: test-console bench-console
 test-console: programs ## The web console in Chromium, with real members; screenshots of failures in target/console (SCENES=1: of each scene)

@@ -1,5 +1,6 @@
 """The scenes of `make test-service`. Each begins and ends with a protected instance and three warm spares."""
 
+import re
 import time
 from collections.abc import Callable
 
@@ -163,7 +164,8 @@ def a_service_that_cannot_start_is_alerted_and_moved_once(trial: Trial) -> None:
     count = len(cluster.failovers())
 
     def stays_failed_on(server: Server) -> None:
-        until(f"an alert for {server.name}", shows(trial, "status", f"failed on {server.name}"))
+        until(f"it fails on {server.name}", shows(trial, "instance list", f"{server.name} .*service-failed"))
+        until("an alert", shows(trial, "status", f"SERVICE DOWN(.|\n)*instance/{INSTANCE}: "))
         time.sleep(WATCH_SECONDS)
         require(cluster.holder() is server, f"it has left {server.name}")
 
@@ -247,10 +249,10 @@ def two_servers_and_a_small_third_member(trial: Trial) -> None:
         trial.cluster.release(old)
 
 
-def shows(trial: Trial, command: str, text: str) -> Callable[[], bool]:
+def shows(trial: Trial, command: str, pattern: str) -> Callable[[], bool]:
     def check() -> bool:
         output = trial.cluster.hactl(f"{command} -o wide", check=False)
-        require(text in output, output)
+        require(re.search(pattern, output), output)
         return True
 
     return check
