@@ -34,7 +34,9 @@ class Server:
         self.init: int | None = None
         self._container: subprocess.Popen[bytes] | None = None
         self._written_when_off: int | None = None
-        self._cgroups = [own / f"ha-test-{os.urandom(4).hex()}-{name}" for own in own_cgroups()]
+        # One name in all hierarchies, or systemd-nspawn makes a second cgroup that nothing removes.
+        cgroup = f"ha-test-{os.urandom(4).hex()}-{name}"
+        self._cgroups = [own / cgroup for own in own_cgroups()]
         shell(f"""mkdir -p {self.dir}/{{upper,work}} {self.root}/{{usr,root,var/log/journal,etc/systemd/system/service.d}}
             cd {self.root}
             mount -t overlay none -o lowerdir={programs}:/usr,upperdir={self.dir}/upper,workdir={self.dir}/work usr
