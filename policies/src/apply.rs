@@ -332,6 +332,7 @@ impl ClusterState {
                 record.verdict = Verdict::Unknown;
                 record.withheld = None;
                 record.old_disk = None;
+                record.awaits_power_on = record.node.member.is_some();
                 story.tell(
                     &[node_key(node)],
                     "node_cleaned",
@@ -400,6 +401,7 @@ impl ClusterState {
         let record = self.node_mut(node)?;
         let changed = record.verdict != *verdict;
         record.verdict = verdict.clone();
+        record.awaits_power_on = false;
         record.evidence = evidence.clone();
         record.judged = story.at;
         if changed {

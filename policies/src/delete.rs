@@ -80,7 +80,7 @@ impl ClusterState {
         }
         if record.leftovers.is_some() {
             return in_use(format!(
-                "it may still have volumes or addresses; wait for its holder to release them, or run `hactl node fence {name}`"
+                "it may still have volumes or addresses; wait for its holder to release them, or run `hactl fence {name}`"
             ));
         }
         if let Some(errand) = record.open() {
@@ -162,6 +162,8 @@ impl ClusterState {
             ports.iter().any(|port| port.provider == *name)
                 || standby.iter().any(|boot| boot.provider == *name)
                 || fencing.iter().any(|device| device.cloud() == Some(name))
+                // Under another provider's name, the volume would no longer be known to be mounted.
+                || record.leftovers.iter().flat_map(|it| &it.volumes).any(|volume| volume.provider == *name)
         });
         let instances = self.instances.values().filter(|record| {
             let instance = &record.instance;

@@ -41,6 +41,7 @@ impl NodeRecord {
             holder: None,
             leftovers: None,
             http_failing: None,
+            awaits_power_on: false,
         }
     }
 }

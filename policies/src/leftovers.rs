@@ -4,6 +4,7 @@
 
 use crate::apply::instance_key;
 use crate::command::Rejected;
+use crate::plan::Accepted;
 use crate::state::{ClusterState, InstanceRecord, Leftovers, NodeRecord, NodeState};
 use crate::waiting::Waiting;
 use core::net::IpAddr;
@@ -42,6 +43,11 @@ impl NodeRecord {
         (!left.volumes.is_empty() || !left.addresses.is_empty()).then_some(left)
     }
 
+    fn is_proven_off(&self) -> bool {
+        let NodeState::Quarantined { proof, .. } = &self.state else { return false };
+        !matches!(proof.accepted(), Accepted::IsolationAlone { .. })
+    }
+
     /// For a node that is known to have nothing.
     pub(crate) fn forget_holding(&mut self) {
         self.leftovers = None;
@@ -73,7 +79,8 @@ impl ClusterState {
         if volumes.is_empty() && addresses.is_empty() {
             return;
         }
-        if let Some(record) = self.nodes.get_mut(node).filter(|record| record.holder.is_some()) {
+        let may_have = |record: &&mut NodeRecord| record.holder.is_some() && !record.is_proven_off();
+        if let Some(record) = self.nodes.get_mut(node).filter(may_have) {
             let left = record.leftovers.get_or_insert_default();
             left.since = since;
             left.volumes.extend(volumes);

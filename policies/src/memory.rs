@@ -124,6 +124,8 @@ pub(crate) struct Memory {
     pub(crate) handed_over: Option<(Mono, MemberId)>,
     /// When this member took over; older intents may be in flight until then and longer.
     pub(crate) took_over: Mono,
+    /// Since when holders have had orders from this leader: it took over, or the data was verified.
+    pub(crate) orders_since: Mono,
 }
 
 impl Memory {

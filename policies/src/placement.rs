@@ -197,7 +197,7 @@ fn holder(instance: &Instance, _: &Spares, spare: &Candidate) -> Option<String> 
         ),
         (record.has_silent_holder(), "its holder is silent; see `systemctl status ha-agent-hold` there"),
         (record.verdict == Verdict::Gray, "degraded"),
-        (record.leftovers.is_some(), "it has not released its last instance"),
+        (record.leftovers.is_some() || record.holding().is_some(), "it has not released its last instance"),
     ];
     let lacks = || spare.prepared(instance).filter(|it| !it.lacks.is_empty()).map(|it| it.lacks.join("; "));
     obstacles.into_iter().find_map(|(holds, why)| holds.then(|| why.to_owned())).or_else(lacks)

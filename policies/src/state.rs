@@ -192,6 +192,9 @@ pub struct NodeRecord {
     /// Since when its `probe.http` has failed although its agent is heard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http_failing: Option<Wall>,
+    /// It runs a member, was released, and has not been heard since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_power_on: bool,
 }
 
 /// The last report of a node's holder (`holders.rs`).

@@ -462,7 +462,7 @@ impl fmt::Display for Waiting {
             Waiting::HeldElsewhere { node, what } => {
                 write!(
                     f,
-                    "{node} may still have {what}; wait for its holder to release it, or run `hactl node fence {node}`"
+                    "{node} may still have {what}; wait for its holder to release it, or run `hactl fence {node}`"
                 )
             }
             Waiting::PlanRunning { plan } => write!(f, "failover {plan} is in progress"),

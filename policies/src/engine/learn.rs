@@ -82,7 +82,7 @@ impl Engine {
         match proposal.command.unforced() {
             Command::TookOver { member, boot } if *member == self.me && *boot == self.boot => {
                 self.leads = Some(LeaderEpoch(index.0));
-                self.memory.took_over = now;
+                (self.memory.took_over, self.memory.orders_since) = (now, now);
                 self.polls = Schedule::default();
                 self.services = services::Services::default();
                 self.memory.off.clear();
@@ -113,6 +113,7 @@ impl Engine {
                 self.memory.checks = Checks::default();
                 self.recheck(now);
             }
+            Command::Arm { .. } => self.memory.orders_since = now,
             // It begins with a fresh reading.
             Command::Drill { node, .. } => self.polls.set(node, Some(now)),
             // A copy that is given up takes its volume with it.
@@ -126,7 +127,6 @@ impl Engine {
             | Command::Note { .. }
             | Command::Piece { last: false, .. }
             | Command::Forced { .. }
-            | Command::Arm { .. }
             | Command::Disarm { .. }
             | Command::Cordon { .. }
             | Command::Maintain { .. }

@@ -4,7 +4,11 @@ use super::{Desk, Wishes};
 use crate::plan::{Intent, Verdict};
 use crate::state::{NodeRecord, NodeState};
 use crate::steps::errand::POWER_ON;
-use vocabulary::{Action, Bearing, NodeId, Sight};
+use vocabulary::{Action, Bearing, Millis, NodeId, Sight};
+
+/// Tries of one leader. Higher: an instance waits longer for a node whose BMC refuses.
+const TRIES_MAX: usize = 3;
+const RETRY_AFTER: Millis = Millis::secs(10);
 
 impl Desk<'_> {
     /// One node at a time, for the inrush current: members first, then by the instances' `start-order`, spares last.
@@ -39,14 +43,21 @@ impl Desk<'_> {
         let is_kept_off = record.errands.last().is_some_and(|it| {
             it.is_manual() && it.intent.action.bearing() == Bearing::Takes && record.state == NodeState::Spare
         });
-        let is_released = record.state == NodeState::Spare && record.verdict == Verdict::Unknown;
-        let is_tried =
-            self.own_power_on(record).is_some_and(|on| !is_released || self.is_since_fence(record, on));
-        (is_released && record.node.member.is_some() || self.was_cut(record))
+        let is_released = record.state == NodeState::Spare && record.awaits_power_on;
+        let is_tried = self.own_power_on(record).is_some_and(|on| {
+            (!is_released || self.is_since_fence(record, on)) && !self.may_retry(record, on)
+        });
+        (is_released || self.was_cut(record))
             && !is_tried
             && !is_kept_off
             && !self.memory.is_heard(node, self.now)
             && (POWER_ON.due)(self.state, record, self.wall).is_ok()
+    }
+
+    fn may_retry(&self, record: &NodeRecord, last: &Intent) -> bool {
+        let has_failed = |it: &Intent| it.leader == self.leader && it.end.is_some() && !it.is_done();
+        let failures = record.errands.iter().rev().take_while(|it| has_failed(&it.intent)).count();
+        has_failed(last) && failures < TRIES_MAX && self.memory.ended_ago(last.token, self.now) >= RETRY_AFTER
     }
 
     fn is_since_fence(&self, record: &NodeRecord, on: &Intent) -> bool {

@@ -9,7 +9,7 @@ use crate::policy::Policy;
 use crate::state::{InstanceRecord, NodeRecord};
 use crate::steps::failover::{POWER_ON, SHUT_DOWN, START_SERVICE};
 use crate::waiting::{Subject, Waiting};
-use vocabulary::{Action, Doubt, Milestone, Outcome, ServiceState};
+use vocabulary::{Action, Doubt, Milestone, Millis, Outcome, ServiceState};
 
 impl Desk<'_> {
     /// The first step of a planned move, until it has ended.
@@ -17,12 +17,18 @@ impl Desk<'_> {
         SHUT_DOWN.ready(self.state, plan).pop().filter(|action| action.is_for_holder() && !plan.ended(action))
     }
 
+    /// The part of a wait that counts against a holder. Without a leader it can neither take an order nor report.
+    fn with_orders(&self, waited: Millis) -> Millis {
+        waited.min(self.now.since(self.memory.orders_since))
+    }
+
     /// Waits for the old holder's report. If its node fails or its time is over, the step fails and a fence follows.
     pub(super) fn stop_service(&self, plan: &Plan, policy: &Policy, action: &Action, wishes: &mut Wishes) {
         let (Some(stop), Some(from)) = (plan.service_stop(), self.state.nodes.get(action.node())) else {
             return self.take(plan, policy, action, wishes);
         };
-        let (waited, max) = (self.memory.age(stop.token, self.now), (SHUT_DOWN.limit)(plan, policy));
+        let waited = self.with_orders(self.memory.age(stop.token, self.now));
+        let max = (SHUT_DOWN.limit)(plan, policy);
         let trouble = from.holding().and_then(|holding| {
             let ServiceState::Stopping { trouble } = &holding.state else { return None };
             trouble.clone()
@@ -76,7 +82,7 @@ impl Desk<'_> {
                 }
             }
         }
-        let is_late = self.starting_cold(plan, policy) >= policy.takeover.start_deadline;
+        let is_late = self.with_orders(self.starting_cold(plan, policy)) >= policy.takeover.start_deadline;
         let has_failed = plan.has_live_spare() && matches!(spare.verdict, Verdict::Failed(_));
         if has_failed && !self.rejudged.contains(node)
             || is_late && (!has_addresses || spare.has_silent_holder())

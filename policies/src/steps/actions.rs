@@ -101,9 +101,11 @@ pub(super) fn restart(state: &ClusterState, plan: &Plan) -> Vec<Action> {
 }
 
 impl ClusterState {
-    /// True if a planned move stops the instance by its holder, and not by shutting its node down.
+    /// True if a planned move stops the instance by its holder, and not by shutting its node down. A holder that has not
+    /// reported this placement would not know what to release.
     pub fn can_release(&self, record: &InstanceRecord) -> bool {
-        record.instance.is_held() && self.nodes.get(&record.node).is_some_and(|home| home.holder.is_some())
+        let home = self.nodes.get(&record.node);
+        record.instance.is_held() && home.is_some_and(|home| home.holding_of(record).is_some())
     }
 
     /// The instance whose volumes and networks the old node may still touch: the one that moves, or, for a plan that

@@ -153,6 +153,8 @@ fn power_on(state: &ClusterState, record: &NodeRecord, at: Wall) -> Result<Due, 
     record.no_drill()?;
     let is_free = matches!(record.state, NodeState::Spare | NodeState::Active { .. })
         && record.maintenance.is_none()
+        // Somebody may be working on it.
+        && !(record.cordoned && record.state == NodeState::Spare)
         && record.fence_order.is_none()
         && !record.node.fencing.is_empty()
         && state.armed.armed;
