@@ -407,7 +407,10 @@ impl Moving {
 fn is_power_proven(plan: &Plan) -> bool {
     match plan.proof.as_ref().map(|proof| proof.accepted()) {
         Some(Accepted::PowerAndIsolation | Accepted::PowerAlone) => true,
-        Some(Accepted::IsolationAlone { .. } | Accepted::OperatorAndIsolation { .. }) | None => false,
+        Some(
+            Accepted::IsolationAlone { .. } | Accepted::OperatorAndIsolation { .. } | Accepted::Released,
+        )
+        | None => false,
     }
 }
 
