@@ -178,7 +178,9 @@ test('an operator’s console', async (t) => {
     await page.visit('failovers');
     await page.click('a[href^="#/refusals/"][href$="-node-4"]');
     await page.shows('web-4 was not moved off node-4', 'h1');
-    for (const text of ['node-4 is running', 'the safety limit is 3', 'failover on? Yes', '(3 in all at most)? No', 'spare fit? Not checked', 'no heartbeat for']) await page.shows(text);
+    // A thawed node may answer a probe before its first heartbeat.
+    await page.holds('it says how it ended', () => /node-4 is (running|degraded)/.test(document.body.innerText));
+    for (const text of ['the safety limit is 3', 'failover on? Yes', '(3 in all at most)? No', 'spare fit? Not checked', 'no heartbeat for']) await page.shows(text);
     await page.scene('refusal');
     await audit(page, null);
   });

@@ -111,7 +111,7 @@ function proofs({ intents, proof, decision }) {
 
 function story(line, plan, needsWord) {
   const { instance, from, spare, cause, phase, stuck, down_since, reasons } = line;
-  const what = line.clean && cause === 'ordered' ? 'It is a planned move.' : `${from} ${CAUSES[cause]}.`, since = `${day(down_since)}, ${clock(down_since)} UTC`;
+  const what = line.clean && cause === 'ordered' ? 'The move was planned.' : `${from} ${CAUSES[cause]}.`, since = `${day(down_since)}, ${clock(down_since)} UTC`;
   if (phase === 'failed') return [`${instance} did not start on ${spare}`, `${since}. ${what} ${spare} has the volumes and addresses; the instance’s page says how the service is now.`];
   if (phase === 'done' && awaitsCheck(line)) return [`${instance} was started on ${spare}, but its check has not passed`, `${since}. ${what}`];
   if (phase === 'done') return instance ? [`${instance} moved from ${from} to ${spare}`, `${since}. Down for ${downtime(line)}. ${what}`] : [`${from} was fenced`, `${since}. ${what}`];

@@ -216,6 +216,7 @@ fn wide_lists_have_more_columns() {
         name("db"),
         InstanceRecord {
             copy: None,
+            was_moved: false,
             instance: toml::from_str(settled).unwrap(),
             node: name("n2"),
             epoch: Epoch(1),
@@ -307,7 +308,7 @@ fn a_node_shows_what_was_declared_what_was_found_and_what_is_missing() {
                  nics = [{ speed = \"25Gbps\", rdma = \"roce\" }, { speed = \"1Gbps\" }]\ngpus = [{ pci = \"10de:2330\" }]\n";
     let found = Box::new(toml::from_str(found).unwrap());
     story.leads(93, Step::Discover { node: name("n3"), found });
-    let instance = InstanceRecord { copy: None,
+    let instance = InstanceRecord { copy: None, was_moved: false,
         instance: toml::from_str(
             "name = \"db\"\nnode = \"n3\"\npolicy = \"quick\"\n[requires]\ncpus_min = 32\nmemory_min = \"256GiB\"\n\
              disks = [{ type = \"nvme\", size_min = \"1TB\", count_min = 2 }]\nnics = [{ speed_min = \"25Gbps\", rdma = \"roce\" }]\n\
@@ -394,6 +395,8 @@ fn what_would_happen() {
     let short = Loss { spares, gives_up: [(mail.clone(), gives_up.clone())].into(), held: None };
     let coverage = Coverage {
         fences: [].into(),
+        needs_power_off: [].into(),
+        untold: [].into(),
         last_resorts: [(db.clone(), LastResort { spare: name("n2"), risk: Risk::DrillFailed })].into(),
         instances: [
             (name("cache"), Cover::Moving(PlanId(9))),

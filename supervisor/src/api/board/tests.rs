@@ -192,7 +192,7 @@ fn unverified_records_and_members_concerns_are_problems() {
     let old_copy = (MemberId(2), crate::concerns::words(MemberId(2), &raft_store::Concern::OldCopy));
     let problems =
         serde_json::to_value(board(&story).summary(vec![], vec![old_copy])).unwrap()["problems"].take();
-    let [unverified, member] = &problems.as_array().unwrap()[..] else { panic!("{problems}") };
+    let [unverified, _untold, member] = &problems.as_array().unwrap()[..] else { panic!("{problems}") };
     assert_eq!((&unverified["code"], &unverified["orders"]), (&json!("unverified"), &json!([])));
     assert_eq!((&member["code"], &member["about"][0]["member"]), (&json!("member"), &json!(2)));
     assert!(member["next"].as_str().unwrap().starts_with("start every other voter"));
