@@ -80,8 +80,10 @@ impl Rig {
     #[track_caller]
     fn state(&self, part: &str) -> Holding {
         let has_part = |it: &Holding| {
-            it.state.to_string().starts_with(part)
-                || part.contains(' ') && it.state.to_string().contains(part)
+            let text = it.state.to_string();
+            // Not the "starting" in "restarting".
+            let begins_word = |(at, _)| !text[..at].ends_with(char::is_alphabetic);
+            text.starts_with(part) || part.contains(' ') && text.match_indices(part).any(begins_word)
         };
         self.leader.wait_for(|it| it.holding.as_ref().is_some_and(has_part)).holding.unwrap()
     }

@@ -3,7 +3,9 @@
 use super::orders::{propose, raise};
 use crate::daemon::*;
 use crate::program::*;
-use policies::{BootId, Command, LogIndex, MemberId, Step};
+use policies::{
+    BootId, Command, Epoch, HolderStatus, Holding, LogIndex, MemberId, Owners, ServiceState, Step,
+};
 
 const INVENTORY: &str = r#"
 [[provider]]
@@ -62,16 +64,32 @@ async fn a_move_is_refused_without_a_spare_and_can_be_cancelled() {
     assert!(run("instance move orders --reason x").2.contains("shut down, then fenced"), "it has no holder");
     propose(&daemon, Command::TookOver { member: MemberId(1), boot: BootId(1) }).await;
     let leader = daemon.store.read(|state| state.leadership.unwrap().epoch);
-    let report = async |node: &str| {
-        let step = Step::Holder { node: node.parse().unwrap(), seen: LogIndex(0), status: Box::default() };
+    let report = async |node: &str, holding| {
+        let status = Box::new(HolderStatus { holding, ..HolderStatus::default() });
+        let step = Step::Holder { node: node.parse().unwrap(), seen: LogIndex(0), status };
         propose(&daemon, Command::Lead { leader, step }).await;
     };
-    report("n1").await;
+    report("n1", None).await;
+    assert!(
+        run("node drain n1 --reason x").2.contains("then fenced"),
+        "its holder does not know the service"
+    );
+    let holding = Holding {
+        instance: "orders".parse().unwrap(),
+        epoch: Epoch(1),
+        volumes: [].into(),
+        addresses: [].into(),
+        reached: None,
+        state: ServiceState::Running,
+        owners: Owners::default(),
+        warnings: vec![],
+    };
+    report("n1", Some(holding)).await;
     assert!(run("node drain n1 --reason x").2.contains("Its service will be stopped"));
     let (code, _, told) = run("instance move orders --reason x");
     assert!(code == 1 && told.contains("n2: no holder has reported"), "{told}");
     assert_eq!(run("order list").1, "No orders are pending.\n");
-    report("n2").await;
+    report("n2", None).await;
     let (code, _, told) = run("instance move orders --to n2 --reason patch");
     assert_eq!(code, 0, "{told}");
     assert!(run("order list").1.contains("move    orders"));
