@@ -611,7 +611,7 @@ impl ClusterState {
         );
         let record = self.node_mut(&from)?;
         record.http_failing = None;
-        if !matches!(proof.accepted(), Accepted::IsolationAlone { .. }) {
+        if proof.leaves_nothing_held() {
             record.forget_holding();
         }
         if is_released {

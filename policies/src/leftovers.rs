@@ -4,7 +4,6 @@
 
 use crate::apply::instance_key;
 use crate::command::Rejected;
-use crate::plan::Accepted;
 use crate::state::{ClusterState, InstanceRecord, Leftovers, NodeRecord, NodeState};
 use crate::waiting::Waiting;
 use core::net::IpAddr;
@@ -44,8 +43,7 @@ impl NodeRecord {
     }
 
     fn is_proven_off(&self) -> bool {
-        let NodeState::Quarantined { proof, .. } = &self.state else { return false };
-        !matches!(proof.accepted(), Accepted::IsolationAlone { .. })
+        matches!(&self.state, NodeState::Quarantined { proof, .. } if proof.leaves_nothing_held())
     }
 
     /// For a node that is known to have nothing.

@@ -454,6 +454,10 @@ impl FenceProof {
     pub fn accepted(&self) -> &Accepted {
         &self.accepted
     }
+    /// False if the node may still run with its mounts and addresses, cut off from the rest.
+    pub(crate) fn leaves_nothing_held(&self) -> bool {
+        !matches!(self.accepted, Accepted::IsolationAlone { .. })
+    }
     /// True if the node might reach a volume or network again as soon as it has power.
     pub fn holds_only_while_off(&self) -> bool {
         !self.unproven.is_empty() || !self.unrevoked.is_empty()
