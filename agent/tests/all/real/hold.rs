@@ -3,6 +3,7 @@
 mod leader;
 mod machine;
 
+use super::isolation::wait_until;
 use leader::{Call, Leader};
 use machine::Machine;
 use serde_json::json;
@@ -343,7 +344,7 @@ fn what_the_node_does_not_allow_is_refused_until_its_file_does() {
     let node = &rig.node;
     rig.configure("");
     rig.start_holder();
-    machine::until("the holder waits", || node.log().contains("has no section [hold]").then_some(()));
+    wait_until("the holder waits", || node.log().contains("has no section [hold]"));
     rig.configure("[hold]\nunits = ['meta.service']\n");
     rig.leader.order(hold(1, &db()));
     rig.state(r#"set units = ["meta.service", "db.service", "db-check.service"]"#);

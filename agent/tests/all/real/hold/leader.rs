@@ -1,6 +1,6 @@
 //! A scripted leader: gives the order that a test sets, and keeps the reports.
 
-use super::machine::DEADLINE;
+use crate::real::isolation::DEADLINE;
 use ha_agent::key::Key;
 use ha_agent::sealed::HOLDER;
 use std::io::{BufRead, BufReader, Read, Write};

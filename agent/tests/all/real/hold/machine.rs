@@ -1,5 +1,6 @@
 //! A node for the holder: the real systemd in namespaces of its own, with loop devices as volumes.
 
+use crate::real::isolation::{sh, skip, until, wait_until};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, geteuid};
@@ -7,21 +8,6 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
-
-pub(super) const DEADLINE: Duration = Duration::from_secs(60);
-
-#[track_caller]
-pub(super) fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + DEADLINE;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "not within {DEADLINE:?}: {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-}
 
 #[track_caller]
 fn succeeded(script: &str, output: &Output) -> String {
@@ -53,13 +39,12 @@ pub(super) struct Machine {
 
 impl Machine {
     /// `None` where it cannot run.
-    #[expect(clippy::print_stderr, reason = "a skipped test says so")]
     pub(super) fn new(disks: usize) -> Option<Machine> {
         let has_all = geteuid().is_root()
             && ["/lib/systemd/systemd", "/dev/loop-control"].iter().all(|it| Path::new(it).exists())
             && on_host("unshare --mount --net --pid --fork true").status.success();
         let Some(parent) = own_cgroup().filter(|_| has_all) else {
-            eprintln!("SKIPPED: the holder's tests need root, namespaces, systemd, loop devices and cgroup2");
+            skip("the holder's tests need root, namespaces, systemd, loop devices and cgroup2");
             return None;
         };
         let dir = tempfile::Builder::new().prefix("ha-test-").tempdir().unwrap();
@@ -69,7 +54,7 @@ impl Machine {
             let image = machine.dir.path().join(format!("disk-{number}")).display().to_string();
             let script =
                 format!("truncate -s 16M {image}; mkfs.ext4 -q {image}; losetup --find --show {image}");
-            machine.disks.push(succeeded(&script, &on_host(&script)));
+            machine.disks.push(sh(&script));
         }
         machine.boot();
         Some(machine)
@@ -107,7 +92,7 @@ impl Machine {
             child.wait().unwrap();
         }
         let remove = format!("[ ! -e {0} ] || find {0} -depth -type d -delete", self.cgroup.display());
-        until("the machine's processes have ended", || on_host(&remove).status.success().then_some(()));
+        wait_until("the machine's processes have ended", || on_host(&remove).status.success());
     }
 
     fn init(&self) -> &str {
@@ -142,7 +127,7 @@ impl Machine {
 
     #[track_caller]
     pub(super) fn wait_until(&self, script: &str) {
-        until(script, || self.succeeds(script).then_some(()));
+        wait_until(script, || self.succeeds(script));
     }
 
     pub(super) fn write(&self, file: &str, text: &str) {
@@ -153,7 +138,7 @@ impl Machine {
 
     /// The names in a directory below /srv on the root disk, whatever is mounted over it.
     pub(super) fn on_root_disk(&self, path: &str) -> String {
-        succeeded(path, &on_host(&format!("ls -A {}{path}", self.dir.path().display())))
+        sh(&format!("ls -A {}{path}", self.dir.path().display()))
     }
 
     pub(super) fn listen(&self, address: &str) -> TcpListener {
@@ -174,7 +159,7 @@ impl Drop for Machine {
         eprintln!("{}", self.log());
         self.cut_power();
         for disk in &self.disks {
-            succeeded(disk, &on_host(&format!("losetup --detach {disk}")));
+            sh(&format!("losetup --detach {disk}"));
         }
     }
 }
