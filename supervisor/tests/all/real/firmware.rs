@@ -118,8 +118,9 @@ async fn real_firmware_boots_the_instance_and_a_spare_is_told_to_halt() {
 fn boot_sector(line: &str) -> Vec<u8> {
     #[rustfmt::skip]
     let code = [
+        0xfa,                   //       cli ; SeaBIOS's timer would flush its own last characters into the line
         0x31, 0xc0, 0x8e, 0xd8, //       xor ax, ax; mov ds, ax
-        0xbe, 0x21, 0x7c,       //       mov si, 0x7c21 ; the line, after the code
+        0xbe, 0x22, 0x7c,       //       mov si, 0x7c22 ; the line, after the code
         0xac,                   // next: lodsb
         0x84, 0xc0, 0x74, 0x12, //       test al, al; jz halt
         0x88, 0xc4,             //       mov ah, al
