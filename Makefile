@@ -31,7 +31,7 @@ help: ## List the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 demo: ## Watch a hung server come back on other hardware (ONCE=1: every kind of failure; BMC=ipmi_sim: Debian's BMC)
-	@$(CARGO) build --quiet $(ALL) $(DEMO_BINS:%=--bin %)
+	@$(CARGO) build $(ALL) $(DEMO_BINS:%=--bin %)
 	@target/debug/demo $(DEMO_FLAGS)
 
 bench: build ## Measure failovers; prints medians and ranges (RUNS=10)
