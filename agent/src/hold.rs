@@ -112,7 +112,7 @@ pub fn check_config(allowed: &HoldConfig) -> Result<String, String> {
 fn units_and_check(service: &Service) -> impl Iterator<Item = &UnitName> {
     let check = service.check.iter().filter_map(|check| match check {
         ServiceCheck::Unit(unit) => Some(unit),
-        ServiceCheck::Tcp(_) | ServiceCheck::Http(_) => None,
+        ServiceCheck::Tcp(_) | ServiceCheck::Postgresql(_) | ServiceCheck::Http(_) => None,
     });
     service.units.iter().chain(check)
 }

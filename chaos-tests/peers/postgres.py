@@ -4,7 +4,6 @@ Each run has three new servers of chaos-tests/service, with the same database, v
 """
 
 import shutil
-import time
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import astuple, dataclass
@@ -130,7 +129,7 @@ def hang(victim: Server, client: Client) -> float:
     if client.next_commit().server != victim.name:
         raise Failed(f"the database is not on {victim.name}")
     query("checkpoint")
-    time.sleep(0.5)
+    client.keep_writing(0.5)
     settle()
     return victim.hang()
 

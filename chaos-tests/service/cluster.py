@@ -173,4 +173,4 @@ def instance_document(node: str) -> str:
         mounts = [{{ volume = "data", path = "{MOUNT_POINT}", type = "ext4" }}]
         addresses = [{{ address = "{SERVICE_ADDRESS}/24" }}]
         units = ["{UNIT}"]
-        check = {{ tcp = 5432 }}\n"""
+        check = {{ postgresql = 5432 }}\n"""

@@ -46,3 +46,11 @@ def until(what: str, check: Callable[[], T | None], every: float = 0.2) -> T:
             last = f"; last error: {error}"
         time.sleep(every)
     raise Failed(f"not within {DEADLINE_SECONDS} s: {what}{last}")
+
+
+def throughout(seconds: float, what: str, check: Callable[[], object]) -> None:
+    """Requires it at every look for so long, for showing that something does not happen."""
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        require(check(), f"not throughout {seconds} s: {what}")
+        time.sleep(0.2)

@@ -1,12 +1,11 @@
 """The scenes of `make test-service`. Each begins and ends with a protected instance and three warm spares."""
 
 import re
-import time
 from collections.abc import Callable
 
 from .client import SERVICE_ADDRESS, query
 from .cluster import INSTANCE, MEMBERS
-from .commands import require, until
+from .commands import require, throughout, until
 from .disk import DEVICE
 from .server import Server
 from .site import MOUNT_POINT, UNIT, Site
@@ -159,6 +158,34 @@ def a_killed_postgres_is_restarted_in_place(trial: Trial) -> None:
     require(trial.check() is holder and len(trial.cluster.failovers()) == count, "it has moved")
 
 
+def a_database_that_replays_its_log_is_starting(trial: Trial) -> None:
+    """After a restart, and after the crash of one of its processes. With `standby.signal` the replay lasts until `pg_ctl promote`."""
+    holder = trial.check()
+    postmaster = f"systemctl show --value --property MainPID {UNIT}"
+
+    def replays_after(crash: str) -> None:
+        holder.run(f"install --owner postgres /dev/null {DATA}/standby.signal; {crash}")
+        until("it is starting", shows(trial, f"instance show {INSTANCE}", "starting.*PostgreSQL says: the database system is"))
+        before = holder.run(postmaster)
+        holder.run(f"runuser -u postgres -- /usr/lib/postgresql/15/bin/pg_ctl promote --pgdata {DATA}")
+        until("it runs", shows(trial, "instance list", f"{holder.name} .*(healthy|running)"))
+        require(trial.check() is holder and holder.run(postmaster) == before, "the replay was interrupted")
+
+    query("alter system set hot_standby = off")
+    replays_after(KILL_POSTGRES)
+    pid = holder.run(postmaster)
+    [checkpointer] = query("select pid from pg_stat_activity where backend_type = 'checkpointer'")
+    replays_after(f"kill -KILL {checkpointer}")
+    require(holder.run(postmaster) == pid, "PostgreSQL was restarted while it recovered by itself")
+
+
+def a_file_system_that_has_aborted_is_checked_and_mounted_again(trial: Trial) -> None:
+    holder, before, count = trial.check(), trial.client.next_commit(), len(trial.cluster.failovers())
+    holder.abort_file_system()
+    until("another postmaster answers", lambda: trial.client.next_commit().started != before.started)
+    require(trial.check() is holder and len(trial.cluster.failovers()) == count, "it has moved")
+
+
 def a_service_that_cannot_start_is_alerted_and_moved_once(trial: Trial) -> None:
     cluster, first, commands = trial.cluster, trial.check(), trial.power_commands()
     count = len(cluster.failovers())
@@ -166,8 +193,7 @@ def a_service_that_cannot_start_is_alerted_and_moved_once(trial: Trial) -> None:
     def stays_failed_on(server: Server) -> None:
         until(f"it fails on {server.name}", shows(trial, "instance list", f"{server.name} .*service-failed"))
         until("an alert", shows(trial, "status", f"SERVICE DOWN(.|\n)*instance/{INSTANCE}: "))
-        time.sleep(WATCH_SECONDS)
-        require(cluster.holder() is server, f"it has left {server.name}")
+        throughout(WATCH_SECONDS, f"it stays on {server.name}", lambda: cluster.holder() is server)
 
     cluster.set_policy("services.restarts_max=1")
     # The fault is on the volume, so it follows the instance.
@@ -215,11 +241,10 @@ def maintenance_leaves_a_stopped_service_and_a_rebooting_node_alone(trial: Trial
     # The holder must have heard of it.
     trial.client.keep_writing(WATCH_SECONDS)
     holder.run(f"systemctl stop {UNIT}")
-    time.sleep(WATCH_SECONDS)
-    require(trial.watcher.holders() == {holder.name: {"address", "mount"}}, f"holders: {trial.watcher.holders()}")
+    throughout(WATCH_SECONDS, "it stays stopped", lambda: trial.watcher.holders() == {holder.name: {"address", "mount"}})
     holder.run("systemctl poweroff --no-block", check=False)
     until("it has shut down", lambda: not holder.is_on())
-    time.sleep(WATCH_SECONDS)
+    throughout(WATCH_SECONDS, "nobody takes over", lambda: not holder.is_on() and len(trial.cluster.failovers()) == count)
     holder.power_on()
     require(trial.check() is holder and len(trial.cluster.failovers()) == count, "it has moved")
     until("the node is healthy", lambda: trial.cluster.node(holder.name)["verdict"] == "healthy")
@@ -278,6 +303,8 @@ ON_FOUR_SERVERS = [
     a_move_whose_holder_is_stopped_becomes_a_fence,
     a_cold_spare_is_powered_on,
     a_killed_postgres_is_restarted_in_place,
+    a_database_that_replays_its_log_is_starting,
+    a_file_system_that_has_aborted_is_checked_and_mounted_again,
     a_service_that_cannot_start_is_alerted_and_moved_once,
     a_restart_of_the_holder_disturbs_nothing,
     coverage_shows_what_spares_lack,

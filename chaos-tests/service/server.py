@@ -9,7 +9,7 @@ from pathlib import Path
 
 from packages.machines import own_cgroups
 
-from .commands import output_of, require, shell, until
+from .commands import Failed, output_of, require, shell, until
 from .disk import DEVICE, Disk
 
 BRIDGE = "switch"
@@ -99,6 +99,12 @@ class Server:
             until(f"{self.name} ends", lambda: not self.is_on(), every=0.001)
             self.disk.drop_cache()
             self.init, self._written_when_off = None, self.disk.sectors_written()
+
+    def abort_file_system(self) -> None:
+        """Every access to the volume's mount fails from now on, as after a long storage outage."""
+        if self.init is None:
+            raise Failed(f"{self.name} is off")
+        self.disk.shut_down(self.init)
 
     def run(self, script: str, stdin: str = "", check: bool = True) -> str:
         require(self.is_on(), f"{self.name} is off, so it cannot run `{script}`")

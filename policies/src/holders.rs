@@ -57,7 +57,7 @@ impl ClusterState {
             NodeState::Spare | NodeState::Reserved { .. } => {
                 let held = self.instances.values().filter(|it| it.instance.is_held()).take(PREPARED_MAX);
                 let prepare = held.map(|it| self.service_on(it, &record.node)).collect();
-                return HolderOrder::Release { token: None, prepare };
+                return HolderOrder::Release { handover: None, prepare };
             }
             NodeState::Active { .. }
             | NodeState::Fencing { .. }
@@ -65,7 +65,11 @@ impl ClusterState {
             | NodeState::Cleaning { .. } => None,
         };
         let Some(placed) = placed.filter(|it| it.instance.is_held()) else {
-            return HolderOrder::Release { token: stop.map(|stop| stop.token), prepare: vec![] };
+            let handover = stop.zip(plan.and_then(|plan| self.carried(plan))).map(|(stop, carried)| {
+                let service = self.service_on(carried, &record.node);
+                Box::new(Handover { token: stop.token, epoch: carried.epoch, service })
+            });
+            return HolderOrder::Release { handover, prepare: vec![] };
         };
         // R1: not before the step is committed, which follows the volumes and ports.
         if plan.is_some_and(|plan| plan.phase >= Phase::Moving && plan.service_start().is_none()) {
@@ -81,6 +85,14 @@ impl ClusterState {
             service: self.service_on(placed, &record.node),
             supervision: policy.map(|it| it.policy.services.supervision()),
         }))
+    }
+
+    /// True if the move asks the old node's holder to stop the service, in place of a shutdown. What was begun stays what it was,
+    /// even if a holder reports for the first time meanwhile (R1).
+    pub fn is_stopped_by_holder(&self, plan: &Plan) -> bool {
+        let is_to_begin = plan.decision.shutdown.is_some() && plan.intents.is_empty();
+        plan.service_stop().is_some()
+            || is_to_begin && self.carried(plan).is_some_and(|it| self.can_release(it))
     }
 
     fn service_on(&self, record: &InstanceRecord, node: &Node) -> Service {
@@ -320,7 +332,7 @@ mod tests {
     fn a_spare_is_told_its_own_link_and_the_owners_of_the_active_node() {
         let mut state = site(SITE).unwrap();
         assert!(matches!(report(&mut state, "n1", &holds(1)), HolderOrder::Hold(_)));
-        let HolderOrder::Release { token: None, prepare } =
+        let HolderOrder::Release { handover: None, prepare } =
             report(&mut state, "n2", &HolderStatus::default())
         else {
             panic!("a spare holds nothing");

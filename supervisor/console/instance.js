@@ -100,7 +100,7 @@ function servicePanel({ addresses = [], mounts = [], units = [], check }, servic
     ...addresses.map(({ address, link: on, vlan, gateway }) => ['Address', words(address, on && `on ${on}`, vlan && `VLAN ${vlan}`, gateway && `via ${gateway}`)]),
     ...mounts.map(({ volume, partition, path, type, options }) => ['Mount', words(volume, partition && `partition ${partition}`, `at ${path}`, type, options && `(${options})`)]),
     ...units.map((unit) => ['Unit', unit]),
-    check && ['Check', check.tcp ? `TCP port ${check.tcp}` : check.http ?? check]));
+    check && ['Check', check.tcp ? `TCP port ${check.tcp}` : check.postgresql ? `PostgreSQL on port ${check.postgresql}` : check.http ?? check]));
 }
 
 export async function instancePage(name, view) {

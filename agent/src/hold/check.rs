@@ -1,7 +1,13 @@
 //! Runs an instance's check.
 
+mod postgresql;
+
+use super::lifecycle::CheckError;
 use super::systemd;
+use postgresql::Ping;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpStream};
+use std::num::NonZeroU16;
 use std::time::{Duration, Instant};
 use vocabulary::{HttpUrl, Service, ServiceCheck};
 
@@ -22,7 +28,7 @@ impl Checker {
     }
 
     /// Tries again after each `pause`, until the check passes or a round is over.
-    pub(super) fn run_until_passed(&self, pause: Duration) -> Result<(), String> {
+    pub(super) fn run_until_passed(&self, pause: Duration) -> Result<(), CheckError> {
         let start = Instant::now();
         loop {
             let result = self.run();
@@ -33,15 +39,26 @@ impl Checker {
         }
     }
 
-    pub(super) fn run(&self) -> Result<(), String> {
-        let result = match &self.check {
-            ServiceCheck::Tcp(port) => TcpStream::connect_timeout(&(self.host, port.get()).into(), CHECK_MAX)
-                .map(drop)
-                .map_err(|error| format!("{error} at {}", self.host)),
-            ServiceCheck::Http(url) => get(url),
-            ServiceCheck::Unit(unit) => run_unit(unit.as_str()),
-        };
-        result.map_err(|why| format!("the check ({}) fails: {why}", self.check))
+    pub(super) fn run(&self) -> Result<(), CheckError> {
+        let failed = |why| CheckError::Failed(format!("the check ({}) fails: {why}", self.check));
+        let failed_at_host = |error: io::Error| failed(format!("{error} at {}", self.host));
+        match &self.check {
+            ServiceCheck::Tcp(port) => self.connect(*port).map(drop).map_err(failed_at_host),
+            ServiceCheck::Postgresql(port) => {
+                match self.connect(*port).and_then(postgresql::ping).map_err(failed_at_host)? {
+                    Ping::Accepts => Ok(()),
+                    Ping::NotYet(why) => Err(CheckError::Starting(format!("PostgreSQL says: {why}"))),
+                }
+            }
+            ServiceCheck::Http(url) => get(url).map_err(failed),
+            ServiceCheck::Unit(unit) => run_unit(unit.as_str()).map_err(failed),
+        }
+    }
+
+    fn connect(&self, port: NonZeroU16) -> io::Result<TcpStream> {
+        let stream = TcpStream::connect_timeout(&(self.host, port.get()).into(), CHECK_MAX)?;
+        stream.set_read_timeout(Some(CHECK_MAX))?;
+        Ok(stream)
     }
 }
 

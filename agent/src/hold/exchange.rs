@@ -85,7 +85,7 @@ impl Exchange {
         (state.seen, state.seen_at) = (index, Some(Instant::now()));
         state.confirmed = state.confirmed.max(Some(request.sent_since_boot));
         if state.order.as_ref() != Some(&order) {
-            let token = release_token(&order.content);
+            let token = order.content.token();
             if let Some(status) = &mut state.status {
                 status.released = status.released.filter(|released| Some(*released) == token);
             }
@@ -120,7 +120,7 @@ impl Exchange {
 
     fn set_status(&self, state: &mut State, mut status: HolderStatus) {
         clip(&mut status);
-        let token = state.order.as_ref().and_then(|order| release_token(&order.content));
+        let token = state.order.as_ref().and_then(|order| order.content.token());
         status.released = status.released.filter(|released| Some(*released) == token);
         if state.status.as_ref() != Some(&status) {
             state.status = Some(status);
@@ -143,13 +143,6 @@ impl Exchange {
 impl State {
     fn has(&self, order: &Arc<Order>) -> bool {
         self.order.as_ref().is_some_and(|it| Arc::ptr_eq(it, order))
-    }
-}
-
-fn release_token(order: &HolderOrder) -> Option<LogIndex> {
-    match order {
-        HolderOrder::Release { token, .. } => *token,
-        HolderOrder::Hold(_) | HolderOrder::Wait { .. } => None,
     }
 }
 
@@ -203,7 +196,11 @@ mod tests {
 
     /// A release whose token and tag are its index.
     fn answer(index: u64) -> HolderAnswer {
-        let order = HolderOrder::Release { token: Some(LogIndex(index)), prepare: vec![] };
+        let service =
+            serde_json::json!({ "instance": "db", "mounts": [], "addresses": [], "units": [], "owners": {} });
+        let service = serde_json::from_value(service).unwrap();
+        let handover = vocabulary::Handover { token: LogIndex(index), epoch: vocabulary::Epoch(1), service };
+        let order = HolderOrder::Release { handover: Some(Box::new(handover)), prepare: vec![] };
         HolderAnswer { index: LogIndex(index), tag: index.to_string(), order: Some(order) }
     }
 

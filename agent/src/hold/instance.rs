@@ -219,6 +219,12 @@ impl Instance {
         });
     }
 
+    /// Makes the next round check and mount the volumes again. All units are down.
+    pub(super) fn remount(&mut self, node: &Node) -> Result<(), String> {
+        (self.may_run, self.due) = (false, Instant::now());
+        self.unmount_volumes(node)
+    }
+
     /// Everything but the start of the units.
     fn take(&mut self, node: &Node) -> Result<(), String> {
         self.may_run = false;
@@ -269,8 +275,8 @@ impl Instance {
         self.drop_surplus_volumes(node)
     }
 
-    /// Gives up everything; or returns the time until the next try. `is_moving`: another node takes over on this report.
-    pub(super) fn release(&mut self, node: &Node, is_moving: bool) -> Result<(), Duration> {
+    /// Gives up everything; or returns the time until the next try. `moving`: what another node takes over on this report.
+    pub(super) fn release(&mut self, node: &Node, moving: Option<&Service>) -> Result<(), Duration> {
         if self.record.stage != Stage::Releasing {
             self.record.service = without_parts(&self.record.service);
             (self.record.stage, self.record.trouble) = (Stage::Releasing, None);
@@ -279,7 +285,7 @@ impl Instance {
         let result = self
             .commit(node)
             .and_then(|()| self.drop_surplus(node))
-            .and_then(|()| if is_moving { self.verify_gone() } else { Ok(()) })
+            .and_then(|()| moving.map_or(Ok(()), verify_gone))
             .and_then(|()| node.run_dir.clear());
         let Err(why) = result else {
             say(format_args!("{} in {}: released", self.record.service.instance, self.record.epoch));
@@ -291,20 +297,19 @@ impl Instance {
         }
         Err(self.due.saturating_duration_since(Instant::now()).min(TICK))
     }
+}
 
-    /// The node may have parts that the holder never took: somebody has set them up by hand, and the description was refused.
-    fn verify_gone(&self) -> Result<(), String> {
-        let Service { units, mounts, addresses, .. } = &self.record.ordered;
-        let (table, present) = (Table::read()?, addresses::present()?);
-        let units = systemd::show(units.iter().map(|it| it.as_str()))?;
-        let units = units.iter().filter(|it| !it.is_stopped()).map(|it| format!("{} still runs", it.name));
-        let paths = mounts.iter().map(|it| &it.mount.path).filter(|it| table.at(it, None) != Found::Nothing);
-        let addresses = addresses.iter().map(|it| it.address).filter(|it| present.contains(&it.ip));
-        let mut left = units
-            .chain(paths.map(|path| format!("{path} is still mounted")))
-            .chain(addresses.map(|address| format!("address {address} is still there")));
-        left.next().map_or(Ok(()), |what| {
-            Err(format!("{what}, and the holder has not set that up; undo it by hand"))
-        })
-    }
+/// The node may have parts that the holder has no record of: somebody has set them up by hand, or has deleted the record.
+pub(super) fn verify_gone(service: &Service) -> Result<(), String> {
+    let Service { units, mounts, addresses, .. } = service;
+    let (table, present) = (Table::read()?, addresses::present()?);
+    let units = systemd::show(units.iter().map(|it| it.as_str()))?;
+    let units = units.iter().filter(|it| !it.is_stopped()).map(|it| format!("{} still runs", it.name));
+    let paths = mounts.iter().map(|it| &it.mount.path).filter(|it| table.at(it, None) != Found::Nothing);
+    let addresses = addresses.iter().map(|it| it.address).filter(|it| present.contains(&it.ip));
+    let mut left = units
+        .chain(paths.map(|path| format!("{path} is still mounted")))
+        .chain(addresses.map(|address| format!("address {address} is still there")));
+    left.next()
+        .map_or(Ok(()), |what| Err(format!("{what}, and the holder has no record of it; undo it by hand")))
 }

@@ -26,9 +26,18 @@ pub(super) struct Observation<'a> {
     /// In the order of their start.
     pub(super) units: &'a [UnitState],
     pub(super) has_check: bool,
+    pub(super) has_mounts: bool,
     /// `None`: restart nothing.
     pub(super) limits: Option<Supervision>,
     pub(super) may_start: bool,
+}
+
+/// Why a check has not passed.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum CheckError {
+    /// The service says itself that it is not ready yet. A restart would only make it begin again.
+    Starting(String),
+    Failed(String),
 }
 
 /// With the unit's position.
@@ -36,6 +45,8 @@ pub(super) struct Observation<'a> {
 pub(super) enum Action {
     Start(usize),
     Stop(usize),
+    /// Unmount, check and mount the volumes. A file system that has aborted, as after a long storage outage, recovers in no other way.
+    Remount,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +72,7 @@ enum Phase {
         since: Millis,
         why: String,
         stop_from: usize,
+        remounts: bool,
     },
     /// Still starting after `start_max`.
     Overdue {
@@ -136,12 +148,15 @@ impl Lifecycle {
         self.phase = Phase::Starting { since: now, trouble: None };
     }
 
-    pub(super) fn checked(&mut self, result: Result<(), String>) {
+    pub(super) fn checked(&mut self, result: Result<(), CheckError>) {
         self.check = match (result, &self.check) {
             (Ok(()), _) => Check::Passed,
-            (Err(error), Check::Pending { .. }) => Check::Pending { error: Some(error) },
-            (Err(error), Check::Passed) => Check::Failing { count: 1, error },
-            (Err(error), Check::Failing { count, .. }) => {
+            (Err(CheckError::Starting(error)), _)
+            | (Err(CheckError::Failed(error)), Check::Pending { .. }) => {
+                Check::Pending { error: Some(error) }
+            }
+            (Err(CheckError::Failed(error)), Check::Passed) => Check::Failing { count: 1, error },
+            (Err(CheckError::Failed(error)), Check::Failing { count, .. }) => {
                 Check::Failing { count: (count + 1).min(CHECK_FAILURES_MAX), error }
             }
         };
@@ -155,7 +170,7 @@ impl Lifecycle {
             self.forget_check();
             self.reset_mending();
         }
-        if let Phase::Restarting { since, why, stop_from } = self.phase.clone() {
+        if let Phase::Restarting { since, why, stop_from, remounts } = self.phase.clone() {
             let Some(Supervision { start_max, .. }) = seen.limits else {
                 self.phase = Phase::Unsupervised { why };
                 return None;
@@ -173,6 +188,9 @@ impl Lifecycle {
             }
             self.started.clear();
             self.phase = Phase::Starting { since: now, trouble: Some(why) };
+            if remounts {
+                return Some(Action::Remount);
+            }
         }
         self.started.extend(units.iter().filter(|it| !is_down(it)).map(|it| it.name.clone()));
         let Some((at, unit)) = units.iter().enumerate().find(|(_, it)| it.activity != Activity::Active)
@@ -228,9 +246,7 @@ impl Lifecycle {
                     let why = format!("not ready after {start_max}, and left running: {reason}");
                     self.phase = Phase::Overdue { why };
                 }
-                _ if has_lasted(*since, SLOW_START, seen.now) => {
-                    trouble.get_or_insert_with(|| reason.to_owned());
-                }
+                _ if has_lasted(*since, SLOW_START, seen.now) => *trouble = Some(reason.to_owned()),
                 _ => {}
             },
             Phase::Running | Phase::Unsupervised { .. } | Phase::Restarting { .. } => {
@@ -254,7 +270,9 @@ impl Lifecycle {
                 }
                 self.phase = if self.restarts.len() < restarts_max as usize {
                     self.restarts.push(seen.now);
-                    Phase::Restarting { since: seen.now, why: why.to_owned(), stop_from }
+                    let remounts = seen.has_mounts && self.restarts.len() == restarts_max as usize;
+                    let stop_from = if remounts { 0 } else { stop_from };
+                    Phase::Restarting { since: seen.now, why: why.to_owned(), stop_from, remounts }
                 } else {
                     let why = format!("no restart left (at most {restarts_max} in {restarts_within}): {why}");
                     Phase::GivenUp { why, works_since: None }

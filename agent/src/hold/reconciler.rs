@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::exchange::{Exchange, Order};
-use super::instance::Instance;
+use super::instance::{Instance, verify_gone};
 use super::network::Announcer;
 use super::readiness::{Inspection, Logins, Readiness};
 use super::record::{Record, Stage};
@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use vocabulary::{
-    Assignment, BootId, HolderOrder, HolderStatus, InstanceId, LogIndex, PREPARED_MAX, Prepared, Service,
+    Assignment, BootId, Handover, HolderOrder, HolderStatus, InstanceId, PREPARED_MAX, Prepared, Service,
     causes,
 };
 
@@ -138,8 +138,8 @@ impl Reconciler {
         let Some(order) = self.node.exchange.order() else { return self.keep() };
         match &order.content {
             HolderOrder::Hold(assignment) => self.hold(&order, assignment),
-            HolderOrder::Release { token, prepare } => match self.release(token.is_some()) {
-                Ok(()) => self.prepare(&order, *token, prepare),
+            HolderOrder::Release { handover, prepare } => match self.release(handover.as_deref()) {
+                Ok(()) => self.prepare(&order, prepare),
                 Err(pause) => pause,
             },
             HolderOrder::Wait { .. } => self.keep(),
@@ -151,7 +151,7 @@ impl Reconciler {
         if let Some(instance) = self.instance.as_mut().filter(|it| it.record.stage != Stage::Releasing) {
             return instance.hold(&self.node);
         }
-        if let Err(pause) = self.release(true) {
+        if let Err(pause) = self.release(None) {
             return pause;
         }
         self.node
@@ -160,15 +160,23 @@ impl Reconciler {
         TICK
     }
 
-    fn release(&mut self, is_moving: bool) -> Result<(), Duration> {
-        self.instance.as_mut().map_or(Ok(()), |it| it.release(&self.node, is_moving))?;
+    fn release(&mut self, handover: Option<&Handover>) -> Result<(), Duration> {
+        if let Some(Handover { epoch, service, .. }) = handover
+            && self.instance.is_none()
+            && verify_gone(service).is_err()
+        {
+            // The record is lost. A new one makes the reports say what is left.
+            self.instance = Some(Instance::new(Record::new(self.boot, *epoch, service)));
+        }
+        let moving = handover.map(|it| &it.service);
+        self.instance.as_mut().map_or(Ok(()), |it| it.release(&self.node, moving))?;
         self.instance = None;
         Ok(())
     }
 
     fn hold(&mut self, order: &Arc<Order>, assignment: &Assignment) -> Duration {
         if self.instance.as_ref().is_some_and(|it| !it.record.is_of(assignment))
-            && let Err(pause) = self.release(false)
+            && let Err(pause) = self.release(None)
         {
             return pause;
         }
@@ -177,7 +185,8 @@ impl Reconciler {
         }
         self.spare = Spare::default();
         let is_new = self.instance.is_none();
-        let instance = self.instance.get_or_insert_with(|| Instance::new(Record::new(self.boot, assignment)));
+        let new = || Instance::new(Record::new(self.boot, assignment.epoch, &assignment.service));
+        let instance = self.instance.get_or_insert_with(new);
         if !instance.accept(&self.node, order, assignment) {
             self.instance.take_if(|_| is_new);
             return Duration::ZERO;
@@ -190,7 +199,7 @@ impl Reconciler {
     }
 
     /// The node has nothing.
-    fn prepare(&mut self, order: &Arc<Order>, token: Option<LogIndex>, services: &[Service]) -> Duration {
+    fn prepare(&mut self, order: &Arc<Order>, services: &[Service]) -> Duration {
         let (node, spare) = (&self.node, &mut self.spare);
         if !spare.order.as_ref().is_some_and(|it| Arc::ptr_eq(it, order)) {
             (spare.order, spare.inspection, spare.inspected_at) = (Some(order.clone()), None, None);
@@ -208,7 +217,7 @@ impl Reconciler {
         }
         node.exchange.publish(HolderStatus {
             holding: None,
-            released: token,
+            released: order.content.token(),
             prepared: spare.prepared.clone(),
         });
         if spare.inspection.is_none() && spare.inspected_at.is_none_or(|at| at.elapsed() >= INSPECT_EVERY) {

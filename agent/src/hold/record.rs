@@ -73,14 +73,14 @@ pub(super) struct TakenAddress {
 }
 
 impl Record {
-    pub(super) fn new(boot: BootId, assignment: &Assignment) -> Record {
+    pub(super) fn new(boot: BootId, epoch: Epoch, service: &Service) -> Record {
         Record {
             boot,
-            epoch: assignment.epoch,
-            ordered: without_parts(&assignment.service),
+            epoch,
+            ordered: without_parts(service),
             refusal: None,
-            service: without_parts(&assignment.service),
-            supervision: assignment.supervision,
+            service: without_parts(service),
+            supervision: None,
             stage: Stage::Refused,
             volumes: vec![],
             addresses: vec![],

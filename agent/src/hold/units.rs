@@ -2,7 +2,7 @@
 
 use super::check::Checker;
 use super::instance::Instance;
-use super::lifecycle::{Action, Observation, UnitState};
+use super::lifecycle::{Action, CheckError, Observation, UnitState};
 use super::reconciler::{Node, TICK};
 use super::systemd::{self, Activity, Unit};
 use super::task::Task;
@@ -26,7 +26,7 @@ const OWNERS_EVERY: Duration = Duration::from_secs(30);
 pub(super) struct Watch {
     start: Option<Task<Result<(), String>>>,
     starting: String,
-    pub(super) check: Option<Task<Result<(), String>>>,
+    pub(super) check: Option<Task<Result<(), CheckError>>>,
     /// The invocations of the units that `check` asks.
     checking: Vec<String>,
     checked_at: Option<Instant>,
@@ -62,6 +62,7 @@ impl Instance {
             now: now(),
             units: &states,
             has_check: self.record.service.check.is_some(),
+            has_mounts: !self.record.service.mounts.is_empty(),
             limits: self.limits(node),
             may_start: self.forbidden(node).is_none() && (has_started || self.is_ordered(node)),
         });
@@ -87,18 +88,20 @@ impl Instance {
     }
 
     fn act(&mut self, node: &Node, action: Action, units: &[Unit]) -> Result<Duration, String> {
-        let (Action::Start(at) | Action::Stop(at)) = action;
-        let Some(unit) = units.get(at) else { return Ok(TICK) };
-        let name = unit.name.clone();
         match action {
-            Action::Start(_) => {
+            Action::Start(at) => {
+                let Some(unit) = units.get(at) else { return Ok(TICK) };
+                let name = unit.name.clone();
                 systemd::reset_if_failed(unit)?;
                 self.watch.starting = name.clone();
                 self.watch.start =
                     Some(Task::start(&node.exchange, "start", move || systemd::start(&name, START_WAIT)));
                 Ok(TICK)
             }
-            Action::Stop(_) => systemd::stop(&name).map(|()| Duration::ZERO),
+            Action::Stop(at) => {
+                units.get(at).map_or(Ok(TICK), |it| systemd::stop(&it.name).map(|()| Duration::ZERO))
+            }
+            Action::Remount => self.remount(node).map(|()| Duration::ZERO),
         }
     }
 

@@ -122,6 +122,11 @@ impl Instance {
         node.run_dir.permit(&unit)
     }
 
+    /// They stay connected.
+    pub(super) fn unmount_volumes(&self, node: &Node) -> Result<(), String> {
+        unmount_all(node, self.record.volumes.iter())
+    }
+
     pub(super) fn drop_surplus_volumes(&mut self, node: &Node) -> Result<(), String> {
         let surplus = self.record.surplus_volumes();
         if surplus.is_empty() {
@@ -136,9 +141,7 @@ impl Instance {
         if surplus.iter().filter_map(|at| self.record.volumes.get(*at)).any(is_mounted) {
             self.stop_all_units(node)?;
         }
-        let mut inner_first = Vec::from_iter(surplus.iter().filter_map(|at| self.record.volumes.get(*at)));
-        inner_first.sort_by(|a, b| b.wanted.mount.path.cmp(&a.wanted.mount.path));
-        inner_first.into_iter().try_for_each(|it| unmount(node, it))?;
+        unmount_all(node, surplus.iter().filter_map(|at| self.record.volumes.get(*at)))?;
         for at in surplus.into_iter().rev() {
             let Some(taken) = self.record.volumes.get(at) else { continue };
             storage::disconnect(&taken.target)?;
@@ -147,6 +150,12 @@ impl Instance {
         }
         Ok(())
     }
+}
+
+fn unmount_all<'a>(node: &Node, volumes: impl Iterator<Item = &'a TakenVolume>) -> Result<(), String> {
+    let mut inner_first = Vec::from_iter(volumes);
+    inner_first.sort_by(|a, b| b.wanted.mount.path.cmp(&a.wanted.mount.path));
+    inner_first.into_iter().try_for_each(|it| unmount(node, it))
 }
 
 fn unmount(node: &Node, taken: &TakenVolume) -> Result<(), String> {

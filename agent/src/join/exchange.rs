@@ -16,7 +16,7 @@ pub struct Join {
     pub node: NodeId,
     pub code: Code,
     pub members: Vec<SocketAddr>,
-    /// For each of the two waits: for the key, and for the first heartbeats.
+    /// For each wait: for the key, the first heartbeats, and the holder's first report.
     pub timeout: Duration,
 }
 
@@ -77,6 +77,12 @@ impl<'a> Exchange<'a> {
         Ok(left)
     }
 
+    /// Waits until the cluster has a report of the node's holder, without which it gives the node no service.
+    pub fn is_holder_known(&mut self, timeout: Duration) -> Result<bool, String> {
+        let is_known = |reply: Reply| matches!(reply.outcome, Outcome::Joined { awaits_holder: false, .. });
+        Ok(self.ask_until(timeout, |reply| is_known(reply).then_some(()))?.is_some())
+    }
+
     fn ask_until<T>(
         &mut self,
         timeout: Duration,
@@ -128,7 +134,7 @@ mod tests {
         let join = Join { node: node(), code: code(1), members: vec![to], timeout: Duration::from_secs(20) };
         let mut exchange = Exchange::open(&join, None).unwrap();
         let (nonce, port) = (exchange.nonce, exchange.socket.local_addr().unwrap().port());
-        let joined = || Outcome::Joined { verified: true, sequence: None };
+        let joined = || Outcome::Joined { verified: true, sequence: None, awaits_holder: false };
         for (cluster, nonce, outcome) in
             [(2, nonce, joined()), (1, [0; 16], joined()), (1, nonce, Outcome::Refused("too\x1blate".into()))]
         {

@@ -70,10 +70,16 @@ impl Install {
         let unheard = exchange.unheard_by(self.join.timeout)?;
         let heard = members.len() - unheard.len();
         say(format!("{heard} of {} members receive heartbeats from {node}.", members.len()))?;
-        match unheard.is_empty() {
-            true => Ok(()),
-            false => Err(format!("no heartbeat was confirmed by {unheard:?}. {hint}")),
+        if !unheard.is_empty() {
+            return Err(format!("no heartbeat was confirmed by {unheard:?}. {hint}"));
         }
+        if self.allowed.allows_nothing() || exchange.is_holder_known(self.join.timeout)? {
+            return Ok(());
+        }
+        Err(format!(
+            "no member has a report from this node's holder. Check `journalctl -u {HOLDER_UNIT}`, and that TCP reaches \
+             {members:?}. You need no new code"
+        ))
     }
 
     /// Puts the files in place only if the cluster accepts the code.

@@ -95,7 +95,7 @@ impl World {
         holder.now.seen = LogIndex(engine.leads().unwrap().0);
         holder.order = match engine.state().holder_order(&node(place), &holder.status()) {
             HolderOrder::Hold(assignment) => Order::Hold(assignment.epoch),
-            HolderOrder::Release { token, .. } => Order::Release(token),
+            order @ HolderOrder::Release { .. } => Order::Release(order.token()),
             HolderOrder::Wait { .. } => Order::Wait,
         };
     }

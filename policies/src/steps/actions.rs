@@ -6,14 +6,11 @@ use vocabulary::{
     Action, Millis, Network, NodeId, ProviderId, ProviderKind, SnapshotName, Vlans, Volume, VolumeId,
 };
 
-/// What was begun stays what it was, even if a holder reports for the first time meanwhile (R1).
 pub(super) fn shut_down(state: &ClusterState, plan: &Plan) -> Vec<Action> {
     let record = state.carried(plan).filter(|_| plan.decision.shutdown.is_some());
     match record {
         None => vec![],
-        Some(record)
-            if plan.service_stop().is_some() || plan.intents.is_empty() && state.can_release(record) =>
-        {
+        Some(record) if state.is_stopped_by_holder(plan) => {
             vec![Action::StopService {
                 node: plan.decision.from.clone(),
                 instance: record.instance.name.clone(),

@@ -55,13 +55,23 @@ pub enum HolderOrder {
     Hold(Box<Assignment>),
     /// Have nothing.
     Release {
-        /// The step of a planned move that waits for it. Comes back as [`HolderStatus::released`].
-        token: Option<LogIndex>,
+        /// In a planned move.
+        handover: Option<Box<Handover>>,
         /// What the node may be given later: report what it lacks for each.
         prepare: Vec<Service>,
     },
     /// Keep what is there, and start nothing.
     Wait { why: String },
+}
+
+impl HolderOrder {
+    /// What [`HolderStatus::released`] says once this order has been carried out.
+    pub fn token(&self) -> Option<LogIndex> {
+        match self {
+            HolderOrder::Release { handover, .. } => handover.as_ref().map(|it| it.token),
+            HolderOrder::Hold(_) | HolderOrder::Wait { .. } => None,
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +80,16 @@ pub struct Assignment {
     pub service: Service,
     /// `None` in maintenance: the service is started once, and then neither repaired nor restarted.
     pub supervision: Option<Supervision>,
+}
+
+/// A release on whose report another node takes the service over. The holder reports it only when it sees nothing of the service on
+/// its node, even if it does not remember having set it up.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handover {
+    /// The step that waits for the report. Comes back as [`HolderStatus::released`].
+    pub token: LogIndex,
+    pub epoch: Epoch,
+    pub service: Service,
 }
 
 /// The policy's limits for a service that fails.
@@ -143,7 +163,7 @@ pub struct HolderStatus {
     /// `None` only if the node has no unit, address, mount or connection of any instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub holding: Option<Holding>,
-    /// The token of the [`HolderOrder::Release`] that is in force, once it has been carried out completely.
+    /// The token of the [`Handover`] that is in force, once it has been carried out completely.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub released: Option<LogIndex>,
     /// Each prepared instance that has been checked.

@@ -272,16 +272,21 @@ pub enum ServiceCheck {
     Unit(UnitName),
     /// This port accepts a connection, at the instance's first address or else at 127.0.0.1.
     Tcp(NonZeroU16),
+    /// PostgreSQL accepts clients at this port of the same address, as `pg_isready` would say.
+    Postgresql(NonZeroU16),
     /// A GET is answered with a status below 400.
     Http(HttpUrl),
 }
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
-#[serde(expecting = "write a one-shot unit's name, { tcp = PORT } or { http = \"URL\" }")]
+#[serde(
+    expecting = "write a one-shot unit's name, { tcp = PORT }, { postgresql = PORT } or { http = \"URL\" }"
+)]
 enum CheckDocument {
     Unit(String),
     Tcp { tcp: NonZeroU16 },
+    Postgresql { postgresql: NonZeroU16 },
     Http { http: String },
 }
 
@@ -291,6 +296,7 @@ impl TryFrom<CheckDocument> for ServiceCheck {
         match document {
             CheckDocument::Unit(unit) => unit.try_into().map(ServiceCheck::Unit),
             CheckDocument::Tcp { tcp } => Ok(ServiceCheck::Tcp(tcp)),
+            CheckDocument::Postgresql { postgresql } => Ok(ServiceCheck::Postgresql(postgresql)),
             CheckDocument::Http { http } => {
                 HttpUrl::try_from(http).map(ServiceCheck::Http).map_err(|why| why.to_string())
             }
@@ -303,6 +309,7 @@ impl From<ServiceCheck> for CheckDocument {
         match check {
             ServiceCheck::Unit(unit) => CheckDocument::Unit(unit.0),
             ServiceCheck::Tcp(tcp) => CheckDocument::Tcp { tcp },
+            ServiceCheck::Postgresql(postgresql) => CheckDocument::Postgresql { postgresql },
             ServiceCheck::Http(url) => CheckDocument::Http { http: url.into() },
         }
     }
@@ -313,6 +320,7 @@ impl fmt::Display for ServiceCheck {
         match self {
             ServiceCheck::Unit(unit) => write!(f, "{unit}"),
             ServiceCheck::Tcp(port) => write!(f, "TCP port {port}"),
+            ServiceCheck::Postgresql(port) => write!(f, "PostgreSQL on port {port}"),
             ServiceCheck::Http(url) => write!(f, "GET {url}"),
         }
     }
@@ -377,7 +385,12 @@ mod tests {
 
     #[test]
     fn a_check_is_written_as_it_was_read() {
-        for text in [r#""a-check.service""#, r#"{"tcp":5432}"#, r#"{"http":"http://192.0.2.5:80/health"}"#] {
+        for text in [
+            r#""a-check.service""#,
+            r#"{"tcp":5432}"#,
+            r#"{"postgresql":5432}"#,
+            r#"{"http":"http://192.0.2.5:80/health"}"#,
+        ] {
             let check: ServiceCheck = serde_json::from_str(text).unwrap();
             assert_eq!(serde_json::to_string(&check).unwrap(), text);
         }

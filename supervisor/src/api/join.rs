@@ -10,7 +10,7 @@ use crate::ingest::join::{Joining, Joins};
 use crate::seal::Secret;
 use crate::{clock, guid, time};
 use ha_agent::join::{Kind, Outcome, Reply};
-use policies::{Command, Documents, Node, NodeRecord, NodeState, Sight, Verdict};
+use policies::{Command, Documents, Level, Node, NodeRecord, NodeState, Sight, Verdict};
 use std::time::Duration;
 
 /// Replies to requests until the ingest ends.
@@ -40,12 +40,15 @@ pub(crate) async fn reply_to_joins(state: ApiState, lock: WriteLock, mut joins: 
 /// The reply if the node has the key that this request asks for. Any member can give it, as often as it is asked.
 fn joined(state: &ApiState, joining: &Joining) -> Option<Outcome> {
     let Joining { code, request, sequence, .. } = joining;
-    let node = state.store.read(|state| Some(state.nodes.get(&request.node)?.node.clone()))?;
+    let (node, awaits_holder) = state.store.read(|state| {
+        let record = state.nodes.get(&request.node)?;
+        Some((record.node.clone(), state.level >= Level::SERVICES && record.holder.is_none()))
+    })?;
     let key = state.seal.open(Secret::AgentKey(&node.name), node.agent_key.as_ref()?).ok()?;
     let verified = matches!(verify_machine(&node, joining), Ok(true));
     // Hashes compare in constant time.
     let is_same = blake3::hash(&key) == blake3::hash(code.agent_key(&request.nonce).to_hex().as_bytes());
-    is_same.then_some(Outcome::Joined { verified, sequence: *sequence })
+    is_same.then_some(Outcome::Joined { verified, sequence: *sequence, awaits_holder })
 }
 
 async fn redeem(state: &ApiState, lock: &WriteLock, joining: &Joining) -> Result<(), Problem> {

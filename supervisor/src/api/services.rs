@@ -136,15 +136,8 @@ pub(super) fn needs_revoking(state: &ClusterState, record: &NodeRecord) -> bool 
 
 /// True if the old node's holder stops the service, and so far nothing calls for a power-off.
 pub(super) fn is_clean_move(state: &ClusterState, plan: &Plan) -> bool {
-    match plan.service_stop() {
-        Some(stop) => stop.end.is_none() || plan.is_released(),
-        None => {
-            let record = plan.decision.instance.as_ref().and_then(|name| state.instances.get(name));
-            plan.intents.is_empty()
-                && plan.decision.shutdown.is_some()
-                && record.is_some_and(|record| state.can_release(record))
-        }
-    }
+    let has_failed = plan.service_stop().is_some_and(|stop| stop.end.is_some()) && !plan.is_released();
+    state.is_stopped_by_holder(plan) && !has_failed
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ struct Node {
     units: Vec<UnitState>,
     now: Millis,
     has_check: bool,
+    has_mounts: bool,
     limits: Option<Supervision>,
     may_start: bool,
     starts_as: Activity,
@@ -27,6 +28,7 @@ impl Node {
             units: vec![unit("a"), unit("b")],
             now: Millis(0),
             has_check,
+            has_mounts: false,
             limits: Some(LIMITS),
             may_start: true,
             starts_as: Activity::Active,
@@ -46,16 +48,20 @@ impl Node {
         (self.units[at].activity, self.units[at].invocation) = (activity, self.now.to_string());
     }
 
-    /// The starts (+) and stops (-) in so many seconds.
+    /// The starts (+), stops (-) and remounts (m) in so many seconds.
     fn run(&mut self, seconds: u64) -> String {
         let mut done = String::new();
         for _ in 0..seconds * 10 {
             self.now.0 += 100;
-            let Node { now, has_check, limits, may_start, .. } = *self;
-            let seen = Observation { now, units: &self.units, has_check, limits, may_start };
+            let Node { now, has_check, has_mounts, limits, may_start, .. } = *self;
+            let seen = Observation { now, units: &self.units, has_check, has_mounts, limits, may_start };
             let (sign, at, activity) = match self.lifecycle.step(&seen) {
                 Some(Action::Start(at)) => ('+', at, self.starts_as.clone()),
                 Some(Action::Stop(at)) => ('-', at, self.stops_as.clone()),
+                Some(Action::Remount) => {
+                    done.push('m');
+                    continue;
+                }
                 None => continue,
             };
             self.set(at, activity);
@@ -70,7 +76,7 @@ impl Node {
     }
 
     fn fail_check(&mut self, times: u32) {
-        (0..times).for_each(|_| self.lifecycle.checked(Err("refused".into())));
+        (0..times).for_each(|_| self.lifecycle.checked(Err(CheckError::Failed("refused".into()))));
     }
 }
 
@@ -99,6 +105,38 @@ fn a_failed_unit_is_restarted_with_those_after_it_until_the_budget_is_spent() {
     node.set(1, Activity::Active);
     node.expect(1, "", "failed");
     node.expect(3, "", "running");
+}
+
+#[test]
+fn the_last_restart_stops_all_units_and_mounts_again() {
+    let mut node = Node { has_mounts: true, ..Node::running(false) };
+    for (actions, state) in [("+b", "running"), ("-am+a+b", "running"), ("", "failed")] {
+        node.set(1, down());
+        node.expect(5, actions, state);
+    }
+}
+
+#[test]
+fn a_running_service_that_says_it_is_recovering_is_not_restarted() {
+    let mut node = Node::running(true);
+    node.fail_check(2);
+    for _ in 0..100 {
+        node.lifecycle.checked(Err(CheckError::Starting("in recovery".into())));
+        node.expect(10, "", "starting");
+    }
+    node.lifecycle.checked(Ok(()));
+    node.expect(1, "", "running");
+}
+
+#[test]
+fn a_slow_restart_names_what_it_waits_for_now() {
+    let mut node = Node::running(true);
+    node.set(1, down());
+    node.expect(2, "+b", "starting");
+    assert_eq!(node.lifecycle.state().trouble(), Some("it is down"));
+    node.fail_check(1);
+    node.expect(10, "", "starting");
+    assert_eq!(node.lifecycle.state().trouble(), Some("refused"));
 }
 
 #[test]

@@ -10,8 +10,8 @@ use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use vocabulary::{
-    Assignment, Epoch, HolderAnswer, HolderOrder, HolderStatus, Holding, LogIndex, Milestone, Millis,
-    Service, ServiceMount, Supervision, VolumeSource,
+    Assignment, Epoch, Handover, HolderAnswer, HolderOrder, HolderStatus, Holding, LogIndex, Milestone,
+    Millis, Service, ServiceMount, Supervision, VolumeSource,
 };
 
 const LIMITS: Supervision =
@@ -91,9 +91,9 @@ impl Rig {
 
     #[track_caller]
     fn lacks(&self, service: &Service) -> String {
-        self.leader.order(HolderOrder::Release { token: None, prepare: vec![] });
+        self.leader.order(HolderOrder::Release { handover: None, prepare: vec![] });
         self.leader.wait_for(|it| it.prepared.is_empty());
-        self.leader.order(HolderOrder::Release { token: None, prepare: vec![service.clone()] });
+        self.leader.order(HolderOrder::Release { handover: None, prepare: vec![service.clone()] });
         self.leader.wait_for(|it| !it.prepared.is_empty()).prepared[&service.instance].lacks.join("\n")
     }
 
@@ -157,7 +157,8 @@ fn hold(epoch: u64, service: &Service) -> HolderOrder {
 }
 
 fn release() -> HolderOrder {
-    HolderOrder::Release { token: Some(LogIndex(77)), prepare: vec![] }
+    let handover = Handover { token: LogIndex(77), epoch: Epoch(1), service: db() };
+    HolderOrder::Release { handover: Some(Box::new(handover)), prepare: vec![] }
 }
 
 #[test]
@@ -422,6 +423,24 @@ fn a_spare_names_what_it_lacks() {
     rig.leader.order(hold(1, &service));
     rig.state("the storage is down");
     rig.expect_nothing();
+}
+
+#[test]
+fn a_holder_that_has_lost_its_record_reports_no_release_while_anything_is_left() {
+    let Some(rig) = Rig::holding(&db()) else { return };
+    rig.node.run("systemctl stop ha-agent-hold; rm /run/ha/holder.json");
+    rig.leader.order(release());
+    rig.start_holder();
+    for (left, undo) in [
+        ("db.service still runs", "systemctl stop db"),
+        ("/srv/db is still mounted", "umount /srv/db"),
+        ("192.0.2.50/24 is still there", "ip address delete 192.0.2.50/24 dev eth0"),
+    ] {
+        rig.state(left);
+        assert_eq!(rig.expect_steady().released, None);
+        rig.node.run(undo);
+    }
+    rig.expect_released();
 }
 
 #[test]

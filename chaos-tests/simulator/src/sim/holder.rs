@@ -166,8 +166,9 @@ impl Inner {
         }
         let holding = holder.record.as_ref().map(|record| record.holding.clone());
         let mut status = HolderStatus { holding, ..HolderStatus::default() };
-        if let (None, Some(HolderOrder::Release { token, prepare })) = (&status.holding, order.as_deref()) {
-            status.released = *token;
+        if let (None, Some(HolderOrder::Release { handover, prepare })) = (&status.holding, order.as_deref())
+        {
+            status.released = handover.as_ref().map(|it| it.token);
             status.prepared = prepare.iter().map(|it| (it.instance.clone(), Prepared::default())).collect();
         }
         if let Some(token) = status.released

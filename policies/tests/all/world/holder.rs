@@ -49,12 +49,12 @@ impl Holder {
                     .iter_mut()
                     .for_each(|it| it.state = ServiceState::Stopping { trouble: trouble.clone() });
             }
-            HolderOrder::Release { token, prepare } => {
+            HolderOrder::Release { handover, prepare } => {
                 let lacks =
                     Vec::from_iter(self.has("lacks a unit").then(|| "the unit is not installed".to_owned()));
                 let prepared =
                     prepare.into_iter().map(|it| (it.instance, Prepared { lacks: lacks.clone() })).collect();
-                self.status = HolderStatus { holding: None, released: token, prepared };
+                self.status = HolderStatus { holding: None, released: handover.map(|it| it.token), prepared };
             }
         }
     }

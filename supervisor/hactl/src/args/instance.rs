@@ -22,7 +22,7 @@ pub(crate) enum InstanceVerb {
     /// The node mounts the volumes, adds the addresses and starts the units. After a failure, a spare does. Both must have joined
     /// with --allow-unit and --allow-path for them.
     #[command(
-        after_help = "Example:\n  hactl instance add web --node node-1 --address 192.0.2.50/24 --unit nginx.service\n  hactl instance add orders --node node-2 --volume nas/orders --mount orders:/srv/orders --unit postgresql@15-main.service --check tcp:5432"
+        after_help = "Example:\n  hactl instance add web --node node-1 --address 192.0.2.50/24 --unit nginx.service\n  hactl instance add orders --node node-2 --volume nas/orders --mount orders:/srv/orders --unit postgresql@15-main.service --check postgresql:5432"
     )]
     Add(Box<InstanceAdd>),
     /// Change single keys of an instance.
@@ -174,8 +174,8 @@ pub(crate) struct InstanceAdd {
     /// A systemd unit, with its suffix; may be repeated.
     #[arg(long)]
     pub(crate) unit: Vec<String>,
-    /// How to tell that it answers: a port, a URL, or a one-shot unit.
-    #[arg(long, value_name = "tcp:PORT|URL|UNIT")]
+    /// How to tell that it answers: tcp:PORT, postgresql:PORT, a URL, or a one-shot unit.
+    #[arg(long)]
     pub(crate) check: Option<String>,
     /// Its policy (default: the one that applies to it).
     #[arg(long)]

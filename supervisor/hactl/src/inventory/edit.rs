@@ -174,7 +174,9 @@ fn typed(steps: &[&str], text: &str) -> Result<Value, String> {
         ["addresses"] => json!(parts::addresses(text)?),
         ["units"] => parts::words(text).collect(),
         ["check"] => json!(parts::check(text)?),
-        ["check", _] => return Err("write check=tcp:PORT, check=URL or check=UNIT".to_owned()),
+        ["check", _] => {
+            return Err("write check=tcp:PORT, check=postgresql:PORT, check=URL or check=UNIT".to_owned());
+        }
         [.., table, _] if FREE_TABLES.contains(table) => text.into(),
         [.., key] if FREE_TABLES.contains(key) || TABLE_LISTS.contains(key) => {
             return Err("set its keys one by one, like domains.rack=r1 or ports.1.port=sw1/3".to_owned());

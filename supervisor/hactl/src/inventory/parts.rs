@@ -70,15 +70,20 @@ pub(super) fn mounts(text: &str) -> Result<Vec<Mount>, String> {
     Ok(all)
 }
 
-/// `tcp:5432`, a URL, or a unit.
+/// `tcp:443`, `postgresql:5432`, a URL, or a unit.
 pub(super) fn check(text: &str) -> Result<ServiceCheck, String> {
-    let hint = || format!("{text:?} is not a check; write tcp:PORT, a URL, or a one-shot unit's whole name");
-    match text.strip_prefix("tcp:") {
-        Some(port) => port.parse().map(ServiceCheck::Tcp).map_err(|_| hint()),
-        None if text.contains("://") => policies::HttpUrl::try_from(text.to_owned())
+    let hint = || {
+        format!(
+            "{text:?} is not a check; write tcp:PORT, postgresql:PORT, a URL, or a one-shot unit's whole name"
+        )
+    };
+    match text.split_once(':') {
+        Some(("tcp", port)) => port.parse().map(ServiceCheck::Tcp).map_err(|_| hint()),
+        Some(("postgresql", port)) => port.parse().map(ServiceCheck::Postgresql).map_err(|_| hint()),
+        Some(_) if text.contains("://") => policies::HttpUrl::try_from(text.to_owned())
             .map(ServiceCheck::Http)
             .map_err(|why| why.to_string()),
-        None => text.parse().map(ServiceCheck::Unit).map_err(|_| hint()),
+        Some(_) | None => text.parse().map(ServiceCheck::Unit).map_err(|_| hint()),
     }
 }
 

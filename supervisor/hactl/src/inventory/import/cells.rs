@@ -81,7 +81,7 @@ fn service_mistake(key: &str, text: &str) -> Option<&'static str> {
             parts::words(text).all(|unit| unit.parse::<UnitName>().is_ok()),
             "invalid unit; write its whole name, like nginx.service",
         ),
-        _ => (parts::check(text).is_ok(), "invalid check; write tcp:PORT, a URL or a unit"),
+        _ => (parts::check(text).is_ok(), "invalid check; write tcp:PORT, postgresql:PORT, a URL or a unit"),
     };
     (!is_valid).then_some(mistake)
 }
