@@ -125,6 +125,15 @@ mod tests {
     }
 
     #[test]
+    fn a_check_is_known_by_its_beginning() {
+        let checks = ["tcp:443", "postgresql:5432", "http://192.0.2.5:80/up", "tcp-check.service"];
+        assert_eq!(
+            shown(checks.into_iter().map(check).collect()),
+            ["TCP port 443", "PostgreSQL on port 5432", "GET http://192.0.2.5:80/up", "tcp-check.service"]
+        );
+    }
+
+    #[test]
     fn mistakes_are_refused() {
         for text in ["192.0.2.50", "vlan=7", "192.0.2.50/24,vlan=x", "192.0.2.50/24,gw=192.0.2.1"] {
             assert!(addresses(text).is_err(), "{text}");

@@ -31,11 +31,10 @@ fn with(header: &str, cell: &str) -> String {
 #[test]
 fn a_sheet_and_ansible_describe_a_service() {
     let headers = "Instance,Service volumes,Service mounts,Service addresses,systemd units,Service check,ha_member,links.lan";
-    let cells =
-        "orders,nas/orders,orders:/srv/orders,192.0.2.50/24,postgresql.service,postgresql:5432,2,bond0";
+    let cells = "orders,nas/orders,orders:/srv/orders,192.0.2.50/24,postgresql.service,tcp:5432,2,bond0";
     let ansible = "all:\n  hosts:\n    n1: {bmc: b1, bmc_user: ha, bmc_password: x, instance: orders, ha_volumes: [nas/orders], \
                    ha_mounts: ['orders:/srv/orders'], ha_addresses: [192.0.2.50/24], ha_units: [postgresql.service], \
-                   ha_check: 'postgresql:5432', ha_member: 2, links: {lan: bond0}}\n";
+                   ha_check: 'tcp:5432', ha_member: 2, links: {lan: bond0}}\n";
     let mut expected: Documents = toml::from_str(crate::story::ORDERS).unwrap();
     expected.instances[0].policy = None;
     for found in [of(&with(headers, cells)).unwrap(), of(ansible).unwrap()] {
