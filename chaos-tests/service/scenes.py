@@ -165,7 +165,7 @@ def a_database_that_replays_its_log_is_starting(trial: Trial) -> None:
 
     def replays_after(crash: str) -> None:
         holder.run(f"install --owner postgres /dev/null {DATA}/standby.signal; {crash}")
-        until("it is starting", shows(trial, f"instance show {INSTANCE}", "starting.*PostgreSQL says: the database system is"))
+        until("it is starting", shows(trial, f"instance show {INSTANCE}", "starting .*\n *PostgreSQL says: the database system is"))
         before = holder.run(postmaster)
         holder.run(f"runuser -u postgres -- /usr/lib/postgresql/15/bin/pg_ctl promote --pgdata {DATA}")
         until("it runs", shows(trial, "instance list", f"{holder.name} .*(healthy|running)"))
