@@ -124,9 +124,16 @@ impl Columns {
         if let Some((_, key)) = self.0.iter().find(|(named, _)| folded(named) == word) {
             return if key == "ignore" { Meaning::Unused } else { Meaning::Key(key.clone()) };
         }
-        let header = header.trim();
-        let is_key = header.split_once('.').is_some_and(|(table, _)| TABLES.split(' ').any(|it| it == table));
-        match find(HEADERS, &word).or_else(|| of_bmc(&word)).or(is_key.then_some(header)) {
+        let of_table = header.trim().split_once('.').and_then(|(written, key)| {
+            let table = TABLES.split(' ').find(|it| it.eq_ignore_ascii_case(written))?;
+            // A key may have capitals of its own, unless the whole header is in them.
+            let is_in_capitals = written == table.to_ascii_uppercase();
+            Some(format!(
+                "{table}.{}",
+                if is_in_capitals { key.to_ascii_lowercase() } else { key.to_owned() }
+            ))
+        });
+        match find(HEADERS, &word).or_else(|| of_bmc(&word)).or(of_table.as_deref()) {
             // `--column` takes a key away from the column that would have had it.
             Some(key) if self.0.iter().any(|(_, named)| named == key) => Meaning::Unused,
             Some(key) => Meaning::Key(key.to_owned()),

@@ -83,6 +83,8 @@ fn cells_become_values() {
         ("PXE MAC", "5254.00AB.CDEF", "boot_macs.1", "52:54:00:ab:cd:ef"),
         ("MAC", "5254.00AB.CDEF", "boot_macs", ""),
         ("labels.tier", "1", "labels.tier", "1"),
+        ("Labels.Tier", "1", "labels.Tier", "1"),
+        ("LINKS.LAN", "bond0", "links.lan", "bond0"),
         ("BMC protocol,BMC fingerprint", "Redfish,AB", "bmc.url", "https://b1"),
     ] {
         assert_eq!(values(&of(&with(header, cell)).unwrap(), key), [value], "{header}");
