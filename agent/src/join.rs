@@ -60,7 +60,7 @@ pub enum Outcome {
         verified: bool,
         /// The sequence of the node's newest heartbeat, once this member accepts the new key only.
         sequence: Option<u64>,
-        /// The cluster takes holders' reports, and has none from this node yet.
+        /// The cluster takes holders' reports, and has none under this key yet.
         #[serde(default)]
         awaits_holder: bool,
     },

@@ -136,6 +136,10 @@ impl ClusterState {
                 record.verdict = Verdict::Unknown;
                 record.http_failing = None;
             }
+            // What has reported under the old key may be another installation.
+            if let Some(holder) = record.holder.as_mut().filter(|_| record.node.agent_key != node.agent_key) {
+                holder.is_silent = true;
+            }
             record.wirings = record.wirings_for(node);
             record.node = Arc::new(node.clone());
             return Ok(false);

@@ -42,7 +42,10 @@ fn joined(state: &ApiState, joining: &Joining) -> Option<Outcome> {
     let Joining { code, request, sequence, .. } = joining;
     let (node, awaits_holder) = state.store.read(|state| {
         let record = state.nodes.get(&request.node)?;
-        Some((record.node.clone(), state.level >= Level::SERVICES && record.holder.is_none()))
+        Some((
+            record.node.clone(),
+            state.level >= Level::SERVICES && (record.holder.is_none() || record.has_silent_holder()),
+        ))
     })?;
     let key = state.seal.open(Secret::AgentKey(&node.name), node.agent_key.as_ref()?).ok()?;
     let verified = matches!(verify_machine(&node, joining), Ok(true));
