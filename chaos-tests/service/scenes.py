@@ -180,10 +180,25 @@ def a_database_that_replays_its_log_is_starting(trial: Trial) -> None:
 
 
 def a_file_system_that_has_aborted_is_checked_and_mounted_again(trial: Trial) -> None:
-    holder, before, count = trial.check(), trial.client.next_commit(), len(trial.cluster.failovers())
-    holder.abort_file_system()
-    until("another postmaster answers", lambda: trial.client.next_commit().started != before.started)
-    require(trial.check() is holder and len(trial.cluster.failovers()) == count, "it has moved")
+    """Each time costs one restart. A process that keeps the mount busy is named."""
+    # A move gives it all its restarts again.
+    trial.move(trial.cluster.spares()[0])
+    holder, count = trial.check(), len(trial.cluster.failovers())
+
+    def recovers_after(meanwhile: Callable[[], object]) -> None:
+        before = trial.client.next_commit()
+        holder.abort_file_system()
+        meanwhile()
+        until("another postmaster answers", lambda: trial.client.next_commit().started != before.started)
+        require(trial.check() is holder and len(trial.cluster.failovers()) == count, "it has moved")
+
+    def end_the_visitor() -> None:
+        until("the busy mount is named", shows(trial, f"instance show {INSTANCE}", "cannot unmount"))
+        holder.run("systemctl stop visitor")
+
+    recovers_after(lambda: None)
+    holder.run(f"systemd-run --unit visitor --service-type exec sh -c 'cd {MOUNT_POINT}; exec sleep infinity'")
+    recovers_after(end_the_visitor)
 
 
 def a_service_that_cannot_start_is_alerted_and_moved_once(trial: Trial) -> None:

@@ -38,6 +38,8 @@ pub(super) struct Instance {
     failures: u32,
     /// Its volumes are mounted, and its units have their permits.
     may_run: bool,
+    /// Why its volumes are to be unmounted before the units start again.
+    failed_mount: Option<String>,
     logged: String,
 }
 
@@ -54,6 +56,7 @@ impl Instance {
             due: Instant::now(),
             failures: 0,
             may_run: false,
+            failed_mount: None,
             logged: String::new(),
         }
     }
@@ -219,10 +222,13 @@ impl Instance {
         });
     }
 
-    /// Makes the next round check and mount the volumes again. All units are down.
-    pub(super) fn remount(&mut self, node: &Node) -> Result<(), String> {
-        (self.may_run, self.due) = (false, Instant::now());
-        self.unmount_volumes(node)
+    /// If a file system has failed, the next round checks and mounts the volumes again.
+    pub(super) fn probe_mounts(&mut self, node: &Node) {
+        self.failed_mount = self.find_failed_mount(node);
+        if let Some(why) = &self.failed_mount {
+            say(format_args!("{why}; mounting it again"));
+            (self.may_run, self.due) = (false, Instant::now());
+        }
     }
 
     /// Everything but the start of the units.
@@ -238,6 +244,12 @@ impl Instance {
         let unless_it_has_run = |result: &Result<(), String>| if has_run { Ok(()) } else { result.clone() };
         let probing = self.start_probe(node);
         unless_it_has_run(&probing)?;
+        if let Some(why) = self.failed_mount.clone() {
+            self.may_repair(node, &why)?;
+            self.stop_all_units(node)?;
+            self.unmount_volumes(node).map_err(|error| format!("{why}; {error}"))?;
+            self.failed_mount = None;
+        }
         let missing = self.connect_volumes(node)?;
         if !missing.is_empty() {
             if !has_run {

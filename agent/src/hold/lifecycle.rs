@@ -26,7 +26,6 @@ pub(super) struct Observation<'a> {
     /// In the order of their start.
     pub(super) units: &'a [UnitState],
     pub(super) has_check: bool,
-    pub(super) has_mounts: bool,
     /// `None`: restart nothing.
     pub(super) limits: Option<Supervision>,
     pub(super) may_start: bool,
@@ -45,8 +44,8 @@ pub(super) enum CheckError {
 pub(super) enum Action {
     Start(usize),
     Stop(usize),
-    /// Unmount, check and mount the volumes. A file system that has aborted, as after a long storage outage, recovers in no other way.
-    Remount,
+    /// Before the starts of a restart: the fault may be in a file system.
+    ProbeMounts,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +71,6 @@ enum Phase {
         since: Millis,
         why: String,
         stop_from: usize,
-        remounts: bool,
     },
     /// Still starting after `start_max`.
     Overdue {
@@ -170,7 +168,7 @@ impl Lifecycle {
             self.forget_check();
             self.reset_mending();
         }
-        if let Phase::Restarting { since, why, stop_from, remounts } = self.phase.clone() {
+        if let Phase::Restarting { since, why, stop_from } = self.phase.clone() {
             let Some(Supervision { start_max, .. }) = seen.limits else {
                 self.phase = Phase::Unsupervised { why };
                 return None;
@@ -188,9 +186,7 @@ impl Lifecycle {
             }
             self.started.clear();
             self.phase = Phase::Starting { since: now, trouble: Some(why) };
-            if remounts {
-                return Some(Action::Remount);
-            }
+            return Some(Action::ProbeMounts);
         }
         self.started.extend(units.iter().filter(|it| !is_down(it)).map(|it| it.name.clone()));
         let Some((at, unit)) = units.iter().enumerate().find(|(_, it)| it.activity != Activity::Active)
@@ -270,9 +266,7 @@ impl Lifecycle {
                 }
                 self.phase = if self.restarts.len() < restarts_max as usize {
                     self.restarts.push(seen.now);
-                    let remounts = seen.has_mounts && self.restarts.len() == restarts_max as usize;
-                    let stop_from = if remounts { 0 } else { stop_from };
-                    Phase::Restarting { since: seen.now, why: why.to_owned(), stop_from, remounts }
+                    Phase::Restarting { since: seen.now, why: why.to_owned(), stop_from }
                 } else {
                     let why = format!("no restart left (at most {restarts_max} in {restarts_within}): {why}");
                     Phase::GivenUp { why, works_since: None }

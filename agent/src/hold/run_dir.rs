@@ -61,7 +61,12 @@ impl RunDir {
         };
         let record: Record = match fs::read(&file) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| unreadable(error.to_string()))?,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            // With permits, it was deleted. A report that the node has nothing would let another node mount its volumes.
+            Err(error)
+                if error.kind() == ErrorKind::NotFound && entries(&self.path.join("permits"))?.is_empty() =>
+            {
+                return Ok(None);
+            }
             Err(error) => return Err(unreadable(error.to_string())),
         };
         if record.boot == boot {

@@ -62,7 +62,6 @@ impl Instance {
             now: now(),
             units: &states,
             has_check: self.record.service.check.is_some(),
-            has_mounts: !self.record.service.mounts.is_empty(),
             limits: self.limits(node),
             may_start: self.forbidden(node).is_none() && (has_started || self.is_ordered(node)),
         });
@@ -101,7 +100,10 @@ impl Instance {
             Action::Stop(at) => {
                 units.get(at).map_or(Ok(TICK), |it| systemd::stop(&it.name).map(|()| Duration::ZERO))
             }
-            Action::Remount => self.remount(node).map(|()| Duration::ZERO),
+            Action::ProbeMounts => {
+                self.probe_mounts(node);
+                Ok(Duration::ZERO)
+            }
         }
     }
 

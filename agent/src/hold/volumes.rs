@@ -7,12 +7,17 @@ use super::reconciler::Node;
 use super::record::{Stage, TakenVolume, is_same_mount};
 use super::storage::{self, Target};
 use super::systemd::{self, Activity};
+use super::task::Task;
 use super::{admission, say};
+use std::fs::File;
+use std::io::ErrorKind;
 use std::time::Duration;
 use vocabulary::{MountPath, ServiceMount, ServiceState, SharedVolume, VolumeSource};
 
 /// One wait for a mount. After it the holder looks whether its order still stands.
 const MOUNT_WAIT: Duration = Duration::from_secs(2);
+/// For the probe of the mounts. A file system that takes longer is waiting for its storage, and has not failed.
+const PROBE_WAIT: Duration = Duration::from_secs(5);
 
 pub(super) fn target(client: &Client, wanted: &ServiceMount) -> Result<Target, String> {
     let (volume, chap) = match &wanted.source {
@@ -120,6 +125,19 @@ impl Instance {
             node.run_dir.link_device(&unit, &connection.source.what)?;
         }
         node.run_dir.permit(&unit)
+    }
+
+    /// A file system that has aborted, as after a long storage outage, refuses to sync. It recovers only by being mounted again.
+    pub(super) fn find_failed_mount(&self, node: &Node) -> Option<String> {
+        let paths = Vec::from_iter(self.record.volumes.iter().map(|it| it.wanted.mount.path.clone()));
+        let failure = |path: &MountPath| {
+            let error = File::open(path.as_str()).and_then(|directory| directory.sync_all()).err()?;
+            // Root may have no access to an NFS share.
+            (error.kind() != ErrorKind::PermissionDenied)
+                .then(|| format!("the file system at {path} has failed: {error}"))
+        };
+        let probe = Task::start(&node.exchange, "mounts", move || paths.iter().find_map(failure));
+        Task::finish_within(&mut Some(probe), PROBE_WAIT)?
     }
 
     /// They stay connected.

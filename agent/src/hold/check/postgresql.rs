@@ -1,76 +1,120 @@
-//! Asks PostgreSQL whether it accepts clients, the way `pg_isready` does: by the first answer to a startup message, without a password.
+//! Asks PostgreSQL whether it accepts clients, by the answer to a startup message without a password, as `pg_isready` does. Unlike
+//! for that, a server that cannot read its own files fails.
 //!
-//! <https://www.postgresql.org/docs/15/protocol-flow.html#PROTOCOL-FLOW-START-UP>, and `internal_ping` in libpq's `fe-connect.c`.
+//! <https://www.postgresql.org/docs/15/protocol-flow.html#PROTOCOL-FLOW-START-UP>; the codes are in appendix A of that manual.
 
 use std::io::{self, Read, Write};
 
 /// Its length, protocol 3.0, and the one parameter that is required.
 const STARTUP: &[u8] = b"\0\0\0\x17\0\x03\0\0user\0postgres\0\0";
+const TERMINATE: &[u8] = b"X\0\0\0\x04";
 /// The SQLSTATE of a server that starts, replays its log, or shuts down.
 const CANNOT_CONNECT_NOW: &[u8] = b"57P03";
-/// Of an error's fields. The code and the message come first.
-const ERROR_BYTES_MAX: u32 = 2048;
+/// The classes of system errors, such as an I/O error, and of internal ones, such as corrupted data.
+const FAULTS: [&[u8]; 2] = [b"58", b"XX"];
+/// Far more than a server sends before it is ready for a query.
+const MESSAGE_BYTES_MAX: usize = 16_384;
+const MESSAGES_MAX: usize = 100;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Ping {
-    /// It asks for a password, or turns down this one client.
+    /// It is ready for a query, asks for a password, or turns down this one client.
     Accepts,
     NotYet(String),
 }
 
+/// Reads each message whole: to close with unread data resets the connection, which the server logs.
 pub(super) fn ping(mut stream: impl Read + Write) -> io::Result<Ping> {
     stream.write_all(STARTUP)?;
-    read_answer(stream).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock | io::ErrorKind::UnexpectedEof => io::Error::other("no answer"),
-        _ => error,
-    })
+    for _ in 0..MESSAGES_MAX {
+        let message = read_message(&mut stream).map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock | io::ErrorKind::UnexpectedEof => io::Error::other("no answer"),
+            _ => error,
+        });
+        match message? {
+            (b'R', method) if method != [0; 4] => return Ok(Ping::Accepts),
+            (b'E', fields) => return judge_error(&fields),
+            (b'Z', _) => return stream.write_all(TERMINATE).map(|()| Ping::Accepts),
+            // No password is needed; then parameters, the key for cancelling, and notices.
+            (b'R' | b'S' | b'K' | b'N', _) => {}
+            _ => break,
+        }
+    }
+    Err(invalid())
 }
 
-fn read_answer(mut stream: impl Read) -> io::Result<Ping> {
-    let invalid = || io::Error::other("the answer is not PostgreSQL's");
+fn invalid() -> io::Error {
+    io::Error::other("the answer is not PostgreSQL's")
+}
+
+fn read_message(mut stream: impl Read) -> io::Result<(u8, Vec<u8>)> {
     let mut header = [0; 5];
     stream.read_exact(&mut header)?;
     let [kind, length @ ..] = header;
-    // The length counts itself. Text in its place makes a number far above this.
-    let length = u32::from_be_bytes(length).checked_sub(4).filter(|it| *it < 1 << 16).ok_or_else(invalid)?;
-    match kind {
-        b'R' => return Ok(Ping::Accepts),
-        b'E' => {}
-        _ => return Err(invalid()),
-    }
-    let mut fields = vec![];
-    stream.take(length.min(ERROR_BYTES_MAX).into()).read_to_end(&mut fields)?;
+    // The length counts itself.
+    let length = (u32::from_be_bytes(length) as usize).checked_sub(4).filter(|it| *it <= MESSAGE_BYTES_MAX);
+    let mut body = vec![0; length.ok_or_else(invalid)?];
+    stream.read_exact(&mut body).map(|()| (kind, body))
+}
+
+fn judge_error(fields: &[u8]) -> io::Result<Ping> {
     let field = |code| fields.split(|byte| *byte == 0).find_map(|it| it.strip_prefix(&[code]));
-    if field(b'C').ok_or_else(invalid)? != CANNOT_CONNECT_NOW {
-        return Ok(Ping::Accepts);
+    let message = String::from_utf8_lossy(field(b'M').unwrap_or_default()).replace(char::is_control, " ");
+    match field(b'C').ok_or_else(invalid)? {
+        CANNOT_CONNECT_NOW => Ok(Ping::NotYet(message)),
+        code if FAULTS.iter().any(|class| code.starts_with(class)) => Err(io::Error::other(message)),
+        _ => Ok(Ping::Accepts),
     }
-    let message = String::from_utf8_lossy(field(b'M').unwrap_or_default());
-    Ok(Ping::NotYet(message.replace(char::is_control, " ")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use std::os::unix::net::UnixStream;
 
     fn message(kind: u8, body: &[u8]) -> Vec<u8> {
         [&[kind][..], &u32::try_from(body.len() + 4).unwrap().to_be_bytes(), body].concat()
     }
 
+    /// With what the server reads. That fails if a part of its answer was left unread.
+    fn answered(answer: &[u8]) -> (Result<Ping, String>, io::Result<Vec<u8>>) {
+        let (client, mut server) = UnixStream::pair().unwrap();
+        server.write_all(answer).unwrap();
+        server.shutdown(std::net::Shutdown::Write).unwrap();
+        let (result, mut read) = (ping(client).map_err(|error| error.to_string()), vec![]);
+        (result, server.read_to_end(&mut read).map(|_| read))
+    }
+
     #[test]
-    fn only_a_server_that_takes_no_client_at_all_is_not_ready() {
-        let read = |kind, body: &[u8]| read_answer(message(kind, body).as_slice()).unwrap();
-        assert_eq!(read(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"), Ping::Accepts);
-        assert_eq!(read(b'E', b"SFATAL\0C53300\0Msorry, too many clients already\0\0"), Ping::Accepts);
-        assert_eq!(read(b'E', b"SFATAL\0C57P03\0Min\x1brecovery\0\0"), Ping::NotYet("in recovery".into()));
+    fn a_server_that_accepts_clients_is_left_cleanly() {
+        let trusted = [message(b'R', &[0; 4]), message(b'S', b"a\0b\0"), message(b'Z', b"I")].concat();
+        for (answer, last) in [
+            (message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"), &b""[..]),
+            (message(b'E', b"SFATAL\0C53300\0Msorry, too many clients already\0\0"), b""),
+            (trusted, TERMINATE),
+        ] {
+            let (result, read) = answered(&answer);
+            assert_eq!((result, read.unwrap()), (Ok(Ping::Accepts), [STARTUP, last].concat()));
+        }
+    }
+
+    #[test]
+    fn a_recovery_is_told_from_a_fault() {
+        let recovery = message(b'E', b"SFATAL\0C57P03\0Min\x1brecovery\0\0");
+        assert_eq!(answered(&recovery).0, Ok(Ping::NotYet("in recovery".into())));
+        let fault = message(b'E', b"SFATAL\0C58030\0Mcannot read\0\0");
+        for answer in [[message(b'R', &[0; 4]), fault.clone()].concat(), fault] {
+            assert_eq!(answered(&answer).0, Err("cannot read".into()));
+        }
     }
 
     #[test]
     fn the_answer_of_another_program_is_an_error() {
-        for answer in
-            [&b"HTTP/1.1 400 Bad Request\r\n"[..], b"RFB 003.008\n", b"ERROR\r\n", b"E\0\0\0\x04", b""]
+        let endless = message(b'N', b"").repeat(1000);
+        for answer in [&b"HTTP/1.1 400 Bad Request\r\n"[..], b"RFB 003.008\n", b"E\0\0\0\x04", b"", &endless]
         {
-            assert!(read_answer(answer).is_err(), "{answer:?}");
+            assert!(answered(answer).0.is_err(), "{answer:?}");
         }
     }
 
@@ -78,7 +122,7 @@ mod tests {
         #[test]
         fn an_error_without_a_code_is_never_taken_for_an_answer(body in prop::collection::vec(any::<u8>(), 0..3000)) {
             let body = Vec::from_iter(body.into_iter().filter(|byte| *byte != b'C'));
-            prop_assert!(read_answer(message(b'E', &body).as_slice()).is_err());
+            prop_assert!(answered(&message(b'E', &body)).0.is_err());
         }
     }
 }

@@ -9,7 +9,6 @@ struct Node {
     units: Vec<UnitState>,
     now: Millis,
     has_check: bool,
-    has_mounts: bool,
     limits: Option<Supervision>,
     may_start: bool,
     starts_as: Activity,
@@ -28,7 +27,6 @@ impl Node {
             units: vec![unit("a"), unit("b")],
             now: Millis(0),
             has_check,
-            has_mounts: false,
             limits: Some(LIMITS),
             may_start: true,
             starts_as: Activity::Active,
@@ -48,17 +46,17 @@ impl Node {
         (self.units[at].activity, self.units[at].invocation) = (activity, self.now.to_string());
     }
 
-    /// The starts (+), stops (-) and remounts (m) in so many seconds.
+    /// The starts (+), stops (-) and probes of the mounts (m) in so many seconds.
     fn run(&mut self, seconds: u64) -> String {
         let mut done = String::new();
         for _ in 0..seconds * 10 {
             self.now.0 += 100;
-            let Node { now, has_check, has_mounts, limits, may_start, .. } = *self;
-            let seen = Observation { now, units: &self.units, has_check, has_mounts, limits, may_start };
+            let Node { now, has_check, limits, may_start, .. } = *self;
+            let seen = Observation { now, units: &self.units, has_check, limits, may_start };
             let (sign, at, activity) = match self.lifecycle.step(&seen) {
                 Some(Action::Start(at)) => ('+', at, self.starts_as.clone()),
                 Some(Action::Stop(at)) => ('-', at, self.stops_as.clone()),
-                Some(Action::Remount) => {
+                Some(Action::ProbeMounts) => {
                     done.push('m');
                     continue;
                 }
@@ -97,7 +95,7 @@ fn a_slow_start_is_never_restarted() {
 #[test]
 fn a_failed_unit_is_restarted_with_those_after_it_until_the_budget_is_spent() {
     let mut node = Node::running(false);
-    for (at, actions, state) in [(0, "-b+a+b", "running"), (1, "+b", "running"), (1, "", "failed")] {
+    for (at, actions, state) in [(0, "-bm+a+b", "running"), (1, "m+b", "running"), (1, "", "failed")] {
         node.set(at, down());
         node.expect(5, actions, state);
     }
@@ -105,15 +103,6 @@ fn a_failed_unit_is_restarted_with_those_after_it_until_the_budget_is_spent() {
     node.set(1, Activity::Active);
     node.expect(1, "", "failed");
     node.expect(3, "", "running");
-}
-
-#[test]
-fn the_last_restart_stops_all_units_and_mounts_again() {
-    let mut node = Node { has_mounts: true, ..Node::running(false) };
-    for (actions, state) in [("+b", "running"), ("-am+a+b", "running"), ("", "failed")] {
-        node.set(1, down());
-        node.expect(5, actions, state);
-    }
 }
 
 #[test]
@@ -132,7 +121,7 @@ fn a_running_service_that_says_it_is_recovering_is_not_restarted() {
 fn a_slow_restart_names_what_it_waits_for_now() {
     let mut node = Node::running(true);
     node.set(1, down());
-    node.expect(2, "+b", "starting");
+    node.expect(2, "m+b", "starting");
     assert_eq!(node.lifecycle.state().trouble(), Some("it is down"));
     node.fail_check(1);
     node.expect(10, "", "starting");
@@ -144,16 +133,16 @@ fn old_restarts_expire() {
     let mut node = Node::running(false);
     for _ in 0..5 {
         node.set(1, down());
-        node.expect(400, "+b", "running");
+        node.expect(400, "m+b", "running");
     }
 }
 
 #[test]
 fn a_unit_that_cannot_start_ends_as_failed_however_slowly_it_fails() {
-    Node { starts_as: down(), ..Node::new(false) }.expect(60, "+a+a+a", "failed");
+    Node { starts_as: down(), ..Node::new(false) }.expect(60, "+am+am+a", "failed");
     let mut node = Node { starts_as: Activity::Activating, ..Node::new(false) };
-    for _ in 0..3 {
-        node.expect(700, "+a", "starting");
+    for actions in ["+a", "m+a", "m+a"] {
+        node.expect(700, actions, "starting");
         node.set(0, down());
     }
     node.expect(700, "", "failed");
@@ -167,7 +156,7 @@ fn three_failed_checks_in_a_row_restart_all_units() {
     node.fail_check(2);
     node.expect(5, "", "running");
     node.fail_check(1);
-    node.expect(5, "-b-a+a+b", "starting");
+    node.expect(5, "-b-am+a+b", "starting");
     node.fail_check(10);
     node.expect(5, "", "starting");
 }
@@ -199,7 +188,7 @@ fn maintenance_starts_once_and_then_only_observes() {
     node.set(0, down());
     node.expect(60, "", "failed");
     node.limits = Some(LIMITS);
-    node.expect(5, "-b+a+b", "running");
+    node.expect(5, "-bm+a+b", "running");
 }
 
 #[test]

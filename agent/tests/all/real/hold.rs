@@ -429,6 +429,9 @@ fn a_spare_names_what_it_lacks() {
 fn a_holder_that_has_lost_its_record_reports_no_release_while_anything_is_left() {
     let Some(rig) = Rig::holding(&db()) else { return };
     rig.node.run("systemctl stop ha-agent-hold; rm /run/ha/holder.json");
+    let refusal = rig.node.attempt("timeout 20 ha-agent hold --config /etc/ha-agent/agent.toml").stderr;
+    assert!(String::from_utf8_lossy(&refusal).contains("what this node holds is unknown"));
+    rig.node.run("rm -r /run/ha");
     rig.leader.order(release());
     rig.start_holder();
     for (left, undo) in [
