@@ -183,7 +183,9 @@ def a_dead_server_is_replaced_and_reported() -> None:
     assert starts()["spare-1"] == ["orders", "billing"], "the spare must start billing, and not the instance that it had before"
     until("the alert fires", lambda: fires("HaFailoverHappened"))
     for name in MEMBERS:
-        until("the end is logged", partial(hosts[name].succeeds, "journalctl -u ha-supervisord -g 'billing runs on spare-1'"))
+        # The failover is done when the units are started, which may be before the check passes.
+        end = "journalctl -u ha-supervisord -g 'billing (runs|is started) on spare-1'"
+        until("the end is logged", partial(hosts[name].succeeds, end))
         journal = hosts[name].run("journalctl -u ha-supervisord -o cat -g phase=")
         assert re.findall(r"^ INFO .* phase=(\w+)", journal, re.M)[-5:] == "reserved fencing moving starting done".split()
 
