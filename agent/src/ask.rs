@@ -29,6 +29,7 @@ Usage:
   ha-agent check --config FILE             check the configuration, its watchdog devices and [hold], send nothing
   ha-agent disk enable [--config FILE]     mirror the system disk onto a volume from the next restart on; needs [disk] in FILE
   ha-agent disk disable                    stop that at the next restart
+  ha-agent disk void-copy                  in a rescue system: have the copy made anew, because the disk is about to be changed
   ha-agent inventory                       print this node's hardware as a [node.capabilities] table
   ha-agent --help | --version
 ";
@@ -47,11 +48,12 @@ pub enum Ask {
     Disk(DiskVerb, PathBuf),
 }
 
-/// Only the first two are for people; the hooks and the unit that `Enable` installs use the others.
+/// Only the first three are for people; the hooks and the unit that `Enable` installs use the others.
 #[derive(Debug, PartialEq, Eq)]
 pub enum DiskVerb {
     Enable,
     Disable,
+    VoidCopy,
     /// Print the configuration for the RAM disk.
     Config,
     Start,
@@ -110,11 +112,12 @@ fn disk(words: &[&str]) -> Result<Ask, String> {
     let verb = match verb {
         "enable" => DiskVerb::Enable,
         "disable" => DiskVerb::Disable,
+        "void-copy" => DiskVerb::VoidCopy,
         "config" => DiskVerb::Config,
         "start" => DiskVerb::Start,
         "guard" => DiskVerb::Guard,
         "unguarded" => DiskVerb::Unguarded,
-        _ => return Err("write `disk enable [--config FILE]` or `disk disable`".into()),
+        _ => return Err("write `disk enable [--config FILE]`, `disk disable` or `disk void-copy`".into()),
     };
     Ok(Ask::Disk(verb, file.into()))
 }

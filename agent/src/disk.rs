@@ -4,6 +4,7 @@
 //! wait for the volume until the leader has committed that they may go on without it. It decides nothing else.
 
 mod boot_files;
+mod boot_saver;
 pub mod enable;
 pub mod guard;
 mod iscsi;
@@ -17,6 +18,7 @@ pub mod rules;
 pub mod settings;
 pub(crate) mod spare;
 pub mod start;
+mod superblock;
 pub mod talk;
 
 use std::fs;

@@ -110,6 +110,7 @@ fn disk(verb: &DiskVerb, file: &Path) -> Result<(), Box<dyn Error>> {
     match verb {
         DiskVerb::Enable => Ok(enable::enable(file, &mut io::stdout())?),
         DiskVerb::Disable => Ok(enable::disable(&mut io::stdout())?),
+        DiskVerb::VoidCopy => Ok(enable::void_copy(&mut io::stdout())?),
         DiskVerb::Config => print(&settings::self_contained(file)?),
         DiskVerb::Start => Ok(start::start()?),
         DiskVerb::Guard => guard(),

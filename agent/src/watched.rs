@@ -17,6 +17,10 @@ use vocabulary::{Epoch, Millis};
 /// more: an agent on a dead disk starts later.
 const FIRST_LOOK_MAX: Duration = Duration::from_millis(200);
 
+/// How long an excuse lasts unless it is renewed: a guard that hangs must not keep a frozen node healthy. Its loop may wait for each
+/// member in turn, so less would count a pause for the storage against the node.
+const EXCUSE_MAX: Duration = Duration::from_secs(30);
+
 /// No time of a write.
 const NEVER: u64 = 0;
 
@@ -74,10 +78,10 @@ impl Watched {
         self.written_at.load(Relaxed) >= self.started_at
     }
 
-    /// While writes wait through no fault of the node's, their age stays 0.
+    /// While writes wait through no fault of the node's, their age stays 0, for [`EXCUSE_MAX`] after the last call.
     pub(crate) fn excuse_writes(&self, is_excused: bool) {
         match is_excused {
-            true => self.excused_until.store(u64::MAX, Relaxed),
+            true => self.excused_until.store(since_1970(SystemTime::now() + EXCUSE_MAX), Relaxed),
             false => drop(self.excused_until.fetch_min(since_1970(SystemTime::now()), Relaxed)),
         }
     }

@@ -68,12 +68,15 @@ fn newest(volume: &Path, area: u64) -> io::Result<Option<(u64, Header)>> {
 }
 
 /// Copies the kernel and RAM disk from `boot`, and the partition table from `disk`, unless the volume has them.
+///
+/// `confirm` is asked last, whether the copy has the kernel's modules too. If not, the kernel before stays in use.
 pub(super) fn save(
     volume: &Path,
     boot: &Path,
     disk: Option<&Path>,
     layout: &Layout,
     args: String,
+    confirm: impl FnOnce() -> bool,
 ) -> io::Result<()> {
     let no_kernel = || io::Error::other("/boot has no kernel with a RAM disk");
     let [kernel, initrd] = newest_kernel(boot).ok_or_else(no_kernel)?.map(File::open);
@@ -107,6 +110,9 @@ pub(super) fn save(
         copy_exactly(&file, length, &mut out)?;
     }
     out.sync_data()?;
+    if !confirm() {
+        return Ok(());
+    }
     label::write(volume, slot, &framed(&Header { generation, files }, HEADER)?)
 }
 
@@ -133,23 +139,25 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn the_newest_kernel_is_kept_and_a_torn_header_leaves_the_one_before() {
+    fn the_newest_confirmed_kernel_is_kept_and_a_torn_header_leaves_the_one_before() {
         let folder = tempfile::tempdir().unwrap();
         let (boot, layout) = (folder.path(), Layout { sectors: 4096, partitions: vec![] });
         let (volume, sectors) = (boot.join("volume"), layout.sectors + 2 * SLOT);
         File::create(&volume).unwrap().set_len(sectors * SECTOR).unwrap();
-        let install = |version: &str| {
+        let install = |version: &str, is_confirmed: bool| {
             fs::write(boot.join(format!("vmlinuz-{version}")), version).unwrap();
             fs::write(boot.join(format!("initrd.img-{version}")), "ram disk").unwrap();
-            save(&volume, boot, None, &layout, "quiet".to_owned()).unwrap();
+            save(&volume, boot, None, &layout, "quiet".to_owned(), || is_confirmed).unwrap();
         };
         let loaded = || {
             let [mut kernel, mut initrd] = ["k", "i"].map(|name| File::create(boot.join(name)).unwrap());
             load(&volume, sectors, [&mut kernel, &mut initrd]).unwrap();
             ["k", "i"].map(|name| fs::read_to_string(boot.join(name)).unwrap()).join(" ")
         };
-        install("6.1.0-9-amd64");
-        install("6.1.0-10-amd64");
+        install("6.1.0-9-amd64", true);
+        install("6.1.0-10-amd64", false);
+        assert_eq!(loaded(), "6.1.0-9-amd64 ram disk");
+        install("6.1.0-10-amd64", true);
         assert_eq!(loaded(), "6.1.0-10-amd64 ram disk");
         label::zero(&volume, 4096 + SLOT..4097 + SLOT).unwrap();
         assert_eq!(loaded(), "6.1.0-9-amd64 ram disk");

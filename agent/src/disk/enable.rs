@@ -117,7 +117,12 @@ pub fn enable(file: &Path, out: &mut impl Write) -> io::Result<()> {
                     DATA - 1
                 ));
             }
-            disk.set_label(&Label { node: config.node, placed: None, content: Content::Own })?;
+            disk.set_label(&Label {
+                node: config.node,
+                placed: None,
+                content: Content::Own,
+                is_detached: true,
+            })?;
         }
         writeln!(
             out,
@@ -156,6 +161,26 @@ pub fn disable(out: &mut impl Write) -> io::Result<()> {
     writeln!(out, "Unset disks.loss_max in the instance's policy, and restart this server, in maintenance.")
 }
 
+/// For a rescue system, before it writes to a protected disk.
+///
+/// # Errors
+/// A guard runs, or there is no such disk.
+pub fn void_copy(out: &mut impl Write) -> io::Result<()> {
+    if fs::exists(PID_FILE)? {
+        return Err(io::Error::other(
+            "the guard runs and copies every write; this command is for rescue systems",
+        ));
+    }
+    for (disk, Label { node, content, .. }) in Disk::void_copies()? {
+        let result = match content {
+            Content::Own | Content::Mirrored => "its copy is made anew after the next normal start",
+            Content::Filling => "it is incomplete, and will be overwritten from its copy",
+        };
+        writeln!(out, "{} of {node}: {result}.", disk.node().display())?;
+    }
+    Ok(())
+}
+
 /// After a start without the guard, makes sure that neither the next guard nor the cluster takes the copy for whole.
 ///
 /// # Errors
@@ -164,9 +189,7 @@ pub fn unguarded(file: &Path) -> io::Result<()> {
     let Some((disk, label)) = Disk::labelled().next().filter(|_| !Path::new(PID_FILE).exists()) else {
         return Ok(());
     };
-    if label.content == Content::Mirrored {
-        disk.set_label(&Label { content: Content::Own, ..label.clone() })?;
-    }
+    Disk::void_copies()?;
     let (config, _) = settings::read(file)?;
     let mut leader = Leader::new(config.boot_services, config.node, config.key);
     let mut report = None;

@@ -1,16 +1,15 @@
 //! Builds the mirror as the leader says, and then watches it for as long as the system runs.
 
-use super::iscsi::{self, Initiator};
+use super::boot_saver::BootSaver;
+use super::iscsi::Initiator;
 use super::layout::{DATA, Disk, Layout, METADATA, SECTOR};
 use super::mirror::{Devices, Health, Table};
-use super::rules::{self, Content, Label, Move, Start};
-use super::start::{READY, SYSTEM, Settled};
+use super::rules::{self, Content, Freshness, Label, Move, Start};
+use super::start::{READY, SYSTEM, Settled, has_argument};
 use super::talk::Leader;
-use super::{Log, boot_files, enable, label, offer, put, text};
+use super::{Log, label, offer, put, superblock, text};
 use crate::watched::Watched;
 use std::io::{self, Write};
-use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 use vocabulary::{Bytes, CopyStage, DiskAnswer, DiskOrders, DiskReport, Epoch, Mirror, NodeId, VolumeId};
@@ -24,7 +23,7 @@ const STALL: Duration = Duration::from_secs(2);
 const STEADY: Duration = Duration::from_secs(10);
 /// The same while it is behind or being copied.
 const BUSY: Duration = Duration::from_secs(2);
-/// How long a restart waits for the volume before it asks to go on alone.
+/// How long a start waits for the volume before it says so.
 const VOLUME_WAIT: Duration = Duration::from_secs(10);
 /// Between two questions how to log in, while that fails. Each costs the leader some calls to the storage.
 const LOGIN_AGAIN: Duration = Duration::from_secs(5);
@@ -35,8 +34,6 @@ const SLOW_FILL_MAX: Duration = Duration::from_secs(120);
 /// In KiB/s. The kernel copies as fast as the lower limit says, whatever the upper one is.
 const SLOW_FILL: &str = "100";
 const SPEED_LIMITS: [&str; 2] = ["/proc/sys/dev/raid/speed_limit_min", "/proc/sys/dev/raid/speed_limit_max"];
-/// Between two looks for a new kernel.
-const BOOT_FILES_EVERY: Duration = Duration::from_secs(30);
 
 pub struct Guard {
     leader: Leader,
@@ -58,15 +55,7 @@ pub struct Guard {
     failed: Option<Instant>,
     /// The speed limits to put back, and since when they are lowered.
     slowed: Option<([String; 2], Instant)>,
-    shared: Arc<Mutex<Shared>>,
-}
-
-/// Between the guard and the thread that saves the boot files, which may hang with either disk.
-struct Shared {
-    /// Of the volume, when files may be saved on it.
-    address: Option<String>,
-    /// Why a spare could not start from the volume.
-    unbootable: Option<String>,
+    boot_saver: BootSaver,
 }
 
 impl Guard {
@@ -78,7 +67,6 @@ impl Guard {
         let (config, mut log) = (&settled.config, Log::default());
         let mut leader = Leader::new(config.boot_services.clone(), config.node.clone(), config.key.clone());
         let orders = wait_for_orders(&mut leader, None, &mut log);
-        let unbootable = settled.inherited.is_none().then(|| "the system has not started yet".to_owned());
         let mut guard = Guard {
             leader,
             initiator: Initiator::configure(&settled.disk)?,
@@ -93,7 +81,7 @@ impl Guard {
             was_busy: false,
             failed: None,
             slowed: None,
-            shared: Arc::new(Mutex::new(Shared { address: None, unbootable })),
+            boot_saver: BootSaver::new(settled.inherited.is_some()),
         };
         while guard.devices.table.is_none() {
             let report = guard.try_to_assemble(settled.inherited.as_ref()).unwrap_or_else(|error| {
@@ -132,17 +120,24 @@ impl Guard {
             (_, None) => return Err(io::Error::other(format!("no disk here is enabled for {}", self.node))),
         };
         (self.local, self.devices.layout) = (disk, layout);
-        let table = match rules::start(&self.orders, label.as_ref(), inherited.is_some()) {
+        let freshness = self.freshness(label.as_ref())?;
+        let table = match rules::start(&self.orders, label.as_ref(), freshness, inherited.is_some()) {
+            Start::AwaitVolume => {
+                let why = self.initiator.why_not();
+                return Err(io::Error::other(format!(
+                    "{why}, and may have writes that this disk lacks (to give them up, boot with ha.disk=alone)"
+                )));
+            }
             Start::Refuse(why) => return Err(io::Error::other(why)),
             Start::Report(mirror) => return Ok(Some(mirror)),
             Start::Alone(content) => {
-                self.mark(content)?;
+                self.mark(content, true)?;
                 if content == Content::Own { Table::Local } else { Table::Tracking }
             }
             Start::Mirrored => {
                 let Some(volume) = self.wait_for_volume()? else { return Ok(Some(Mirror::Stalled)) };
                 self.devices.use_volume(&volume)?;
-                self.content = Content::Mirrored;
+                self.mark(Content::Mirrored, false)?;
                 Table::Both
             }
             Start::Fill => self.prepare_to_fill()?,
@@ -155,6 +150,16 @@ impl Guard {
         Ok(None)
     }
 
+    fn freshness(&mut self, label: Option<&Label>) -> io::Result<Freshness> {
+        let may_be_stale = label.is_some_and(|label| rules::may_be_stale(&self.orders, label));
+        let Some(local) = self.local.clone().filter(|_| may_be_stale) else { return Ok(Freshness::Current) };
+        match self.wait_for_volume()? {
+            Some(volume) => superblock::freshness(&local, &volume),
+            None if has_argument("ha.disk=alone")? => Ok(Freshness::Approved),
+            None => Ok(Freshness::Unknown),
+        }
+    }
+
     fn prepare_to_fill(&mut self) -> io::Result<Table> {
         let volume = self.wait_for_volume()?.ok_or_else(|| io::Error::other(self.initiator.why_not()))?;
         self.devices.use_volume(&volume)?;
@@ -163,7 +168,7 @@ impl Guard {
         let blank = Disk::local()
             .filter(|disk| fits(disk) && label::is_zero(&disk.node(), 0..DATA).is_ok_and(|is| is));
         self.local = self.local.take().filter(fits).or_else(|| blank.min_by_key(|disk| disk.sectors().ok()));
-        self.mark(Content::Filling)?;
+        self.mark(Content::Filling, false)?;
         let Some(disk) = &self.local else { return Ok(Table::Volume) };
         // Without the boot code: started by its firmware, the disk would claim to be the node that it came from.
         let mut head = label::read(&volume.node(), 0..METADATA)?;
@@ -179,9 +184,9 @@ impl Guard {
         SPEED_LIMITS.into_iter().try_for_each(|file| put(file, SLOW_FILL)).map(|()| Table::ToLocal)
     }
 
-    fn mark(&mut self, content: Content) -> io::Result<()> {
+    fn mark(&mut self, content: Content, is_detached: bool) -> io::Result<()> {
         let placed = Some((self.orders.instance.clone(), self.orders.epoch));
-        let label = Label { node: self.node.clone(), placed, content };
+        let label = Label { node: self.node.clone(), placed, content, is_detached };
         self.local.iter().try_for_each(|disk| disk.set_label(&label))?;
         self.content = content;
         Ok(())
@@ -204,8 +209,8 @@ impl Guard {
             self.login_asked = Some((volume, Instant::now()));
         }
         // A spare saves the boot files again, with its own command line. Like the filling, that waits for the service.
-        self.shared.lock().unwrap_or_else(PoisonError::into_inner).address =
-            self.initiator.address.clone().filter(|_| self.slowed.is_none());
+        self.boot_saver
+            .save_to(self.initiator.address.clone().filter(|_| self.is_attached() && self.slowed.is_none()));
         self.initiator.reach()
     }
 
@@ -232,10 +237,8 @@ impl Guard {
     /// # Errors
     /// Its second thread cannot be started.
     pub fn watch(mut self, watched: &Watched) -> io::Result<std::convert::Infallible> {
-        let (shared, layout) = (Arc::clone(&self.shared), self.devices.layout.clone());
         let head = self.local.as_ref().filter(|_| self.content != Content::Filling).map(Disk::node);
-        let keep = move || keep_boot_files(&shared, head.as_deref(), &layout);
-        thread::Builder::new().name("boot-files".into()).spawn(keep)?;
+        self.boot_saver.start(head, self.devices.layout.clone())?;
         let mut told: Option<(DiskReport, Instant)> = None;
         loop {
             let report = match self.step(watched) {
@@ -314,11 +317,13 @@ impl Guard {
         match (rules::next_move(self.orders.stage, mirror), volume) {
             (Some(Move::Detach), _) => {
                 excuse(watched, true);
+                self.boot_saver.detach();
                 self.devices.switch(if self.content == Content::Own {
                     Table::Local
                 } else {
                     Table::Tracking
                 })?;
+                self.mark(self.content, true)?;
                 self.log.say("writes go to the local disk alone");
             }
             (Some(Move::Attach), Some(volume)) => {
@@ -347,6 +352,7 @@ impl Guard {
 
     fn attach(&mut self, volume: &Disk) -> io::Result<()> {
         self.devices.use_volume(volume)?;
+        self.mark(self.content, false)?;
         let is_tracked = self.content == Content::Mirrored;
         // Of a volume that was never whole, the bitmap says nothing.
         if is_tracked && self.orders.was_whole {
@@ -380,15 +386,14 @@ impl Guard {
         }
         let health = Devices::health()?;
         if health == Health::InSync && self.content != Content::Mirrored {
-            self.mark(Content::Mirrored)?;
+            self.mark(Content::Mirrored, false)?;
         }
-        let unbootable = self.shared.lock().unwrap_or_else(PoisonError::into_inner).unbootable.clone();
         let is_whole = self.orders.stage == CopyStage::Whole;
         Ok(match (health, self.content) {
             (Health::LocalFailed, _) => {
                 (Mirror::Filling { percent: 0 }, Some(needs_volume("the disk has failed; drain the node")))
             }
-            (Health::Recovering { percent }, Content::Filling) => {
+            (Health::LocalBehind { percent }, _) => {
                 (Mirror::Filling { percent }, is_lost.then(|| needs_volume("the disk is not filled yet")))
             }
             (_, Content::Filling) => (Mirror::Filling { percent: 0 }, None),
@@ -398,10 +403,14 @@ impl Guard {
                 Devices::freeze().map(|()| (Mirror::Stalled, None))?
             }
             _ if is_lost => (Mirror::Stalled, None),
-            (Health::Recovering { percent }, _) => (Mirror::Copying { percent }, None),
-            (Health::InSync | Health::Resyncing, _) if is_whole => (Mirror::InSync, None),
-            (Health::InSync, _) if unbootable.is_none() => (Mirror::InSync, None),
-            (Health::InSync | Health::Resyncing, _) => (Mirror::Copying { percent: 99 }, unbootable),
+            (Health::VolumeBehind { percent }, _) => (Mirror::Copying { percent }, None),
+            (Health::InSync | Health::Resyncing, _) if is_whole => {
+                (Mirror::InSync, self.boot_saver.failure())
+            }
+            (Health::InSync, _) if self.boot_saver.is_current() => (Mirror::InSync, None),
+            (Health::InSync | Health::Resyncing, _) => {
+                (Mirror::Copying { percent: 99 }, self.boot_saver.obstacle())
+            }
         })
     }
 }
@@ -439,34 +448,5 @@ fn wait_for_orders(leader: &mut Leader, report: Option<&DiskReport>, log: &mut L
             }
         }
         thread::sleep(PAUSE);
-    }
-}
-
-/// `head`: the disk with the partition table.
-fn keep_boot_files(shared: &Mutex<Shared>, head: Option<&Path>, layout: &Layout) {
-    let (shared, mut log) = (|| shared.lock().unwrap_or_else(PoisonError::into_inner), Log::default());
-    let mut saved = None;
-    loop {
-        thread::sleep(PAUSE);
-        let address = shared()
-            .address
-            .clone()
-            .filter(|_| saved.is_none_or(|at: Instant| at.elapsed() >= BOOT_FILES_EVERY));
-        // A RAM disk without the hook would start a spare from whatever disk it finds.
-        let Some(volume) = address.and_then(|it| iscsi::device(&it)).filter(|_| enable::has_hooks(SYSTEM))
-        else {
-            continue;
-        };
-        let boot = Path::new(SYSTEM).join("boot");
-        match text("/proc/cmdline")
-            .and_then(|args| boot_files::save(&volume.node(), &boot, head, layout, args))
-        {
-            Ok(()) => (shared().unbootable, saved) = (None, Some(Instant::now())),
-            Err(error) => {
-                let why = format!("cannot save the kernel on the volume: {error}");
-                log.say(&why);
-                shared().unbootable.iter_mut().for_each(|it| it.clone_from(&why));
-            }
-        }
     }
 }

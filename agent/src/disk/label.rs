@@ -2,7 +2,7 @@
 
 use super::failed;
 use super::layout::{DATA, Disk, LABEL, METADATA, SECTOR};
-use super::rules::Label;
+use super::rules::{Content, Label};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::File;
@@ -76,6 +76,18 @@ impl Disk {
     /// Makes the kernel take it for a new half of a mirror.
     pub(super) fn forget_mirror(&self) -> io::Result<()> {
         zero(&self.node(), METADATA..LABEL)
+    }
+
+    /// Makes the next guard copy everything, for the bitmap misses what is written without one. Gives the labelled disks.
+    pub(super) fn void_copies() -> io::Result<Vec<(Disk, Label)>> {
+        let disks = Vec::from_iter(Disk::labelled());
+        if disks.is_empty() {
+            return Err(io::Error::other("found no protected disk"));
+        }
+        for (disk, label) in disks.iter().filter(|(_, label)| label.content == Content::Mirrored) {
+            disk.set_label(&Label { content: Content::Own, ..label.clone() })?;
+        }
+        Ok(disks)
     }
 
     /// The local disks that have a label.

@@ -119,11 +119,11 @@ pub(super) fn create(name: &str, target: &Target, used_by: UsedBy) -> io::Result
     })
 }
 
-/// Changes the table of a device of the guard, and gives its id.
-pub(super) fn replace(name: &str, target: &Target) -> io::Result<String> {
+/// Changes the table of a device, and gives its id.
+pub(super) fn replace(name: &str, target: &Target, used_by: UsedBy) -> io::Result<String> {
     load(name, target)?;
     suspend(name)?;
-    resume(name, UsedBy::Guard)
+    resume(name, used_by)
 }
 
 fn load(name: &str, target: &Target) -> io::Result<()> {

@@ -24,6 +24,8 @@ const PATH: &str = "ha-mirror-path";
 const ERRORS: &str = "ha-mirror-errors";
 /// The kernel takes no more regions, and their bitmap fits before the label.
 const REGIONS_MAX: u64 = 1 << 21;
+/// In KiB/s. Without it the kernel copies at most 200 MB/s (`speed_limit_max`). Copying still yields to the system's own I/O.
+const FULL_SPEED: &str = "max_recovery_rate 100000000";
 
 /// What `ha-mirror` is made of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,8 +61,8 @@ impl Table {
             Table::Local => linear(sectors, &local[1], 0),
             Table::Volume => linear(sectors, &volume[1], 0),
             Table::Tracking => raid("", "- -"),
-            Table::Both => raid("write_mostly 1 ", &both),
-            Table::ToVolume => raid("rebuild 1 write_mostly 1 ", &both),
+            Table::Both => raid(&format!("{FULL_SPEED} write_mostly 1 "), &both),
+            Table::ToVolume => raid(&format!("rebuild 1 {FULL_SPEED} write_mostly 1 "), &both),
             Table::ToLocal => raid("rebuild 0 write_mostly 1 ", &both),
         }
     }
@@ -76,8 +78,12 @@ pub(super) enum Health {
     InSync,
     /// After a crash they are compared where writes were under way. Neither lacks an acknowledged one.
     Resyncing,
-    /// One is being copied to.
-    Recovering {
+    /// The volume is being copied to.
+    VolumeBehind {
+        percent: u8,
+    },
+    /// The local disk is being copied to: it is new, or had dropped out.
+    LocalBehind {
         percent: u8,
     },
     LocalFailed,
@@ -89,28 +95,30 @@ fn health(status: &str) -> Option<Health> {
     let mut words = status.split_whitespace().skip(2);
     let (halves, (done, all), action) = (words.next()?, words.next()?.split_once('/')?, words.next()?);
     let (done, all): (u64, u64) = (done.parse().ok()?, all.parse().ok()?);
+    let percent = u8::try_from(done.saturating_mul(100).checked_div(all)?.min(99)).ok()?;
     Some(match halves.as_bytes() {
         [b'D', _] => Health::LocalFailed,
         [_, b'D'] => Health::VolumeFailed,
         b"AA" if done == all && action == "idle" => Health::InSync,
-        b"aa" | b"AA" if action == "resync" => Health::Resyncing,
-        _ => Health::Recovering {
-            percent: u8::try_from(done.saturating_mul(100).checked_div(all)?.min(99)).ok()?,
-        },
+        b"AA" if action == "resync" => Health::Resyncing,
+        // Also for a moment before the kernel has chosen what to do (`rs_get_progress` in drivers/md/dm-raid.c).
+        b"aa" => Health::Resyncing,
+        [b'A', _] => Health::VolumeBehind { percent },
+        _ => Health::LocalBehind { percent },
     })
 }
 
 /// Makes a device or changes its table, and gives its id.
-fn set(name: &str, target: &Target) -> io::Result<String> {
+fn set(name: &str, target: &Target, used_by: UsedBy) -> io::Result<String> {
     match mapper::find(name)? {
-        Some(_) => mapper::replace(name, target),
-        None => mapper::create(name, target, UsedBy::Guard),
+        Some(_) => mapper::replace(name, target, used_by),
+        None => mapper::create(name, target, used_by),
     }
 }
 
 /// Makes a device unless it exists, and gives its id.
-fn once(name: &str, target: &Target, used_by: UsedBy) -> io::Result<String> {
-    mapper::find(name)?.map_or_else(|| mapper::create(name, target, used_by), Ok)
+fn once(name: &str, target: &Target) -> io::Result<String> {
+    mapper::find(name)?.map_or_else(|| mapper::create(name, target, UsedBy::Guard), Ok)
 }
 
 fn linear(sectors: u64, below: &str, start: u64) -> Target {
@@ -136,8 +144,8 @@ impl Devices {
     /// The ids of its metadata and data.
     fn half(&self, name: &str, below: &str) -> io::Result<[String; 2]> {
         Ok([
-            once(&format!("{name}-meta"), &linear(LABEL - METADATA, below, METADATA), UsedBy::Guard)?,
-            once(name, &linear(self.layout.sectors - DATA, below, DATA), UsedBy::Guard)?,
+            once(&format!("{name}-meta"), &linear(LABEL - METADATA, below, METADATA))?,
+            once(name, &linear(self.layout.sectors - DATA, below, DATA))?,
         ])
     }
 
@@ -152,11 +160,11 @@ impl Devices {
         let parameters = format!("raid1 4 0 nosync region_size {} 2 - {id} - -", region(sectors));
         let target = Target { sectors, kind: "raid", parameters };
         let errors = match self.path.as_ref() == Some(&id) {
-            true => once(ERRORS, &target, UsedBy::Guard)?,
-            false => set(ERRORS, &target)?,
+            true => once(ERRORS, &target)?,
+            false => set(ERRORS, &target, UsedBy::Guard)?,
         };
         let parameters = format!("2 queue_mode bio 0 1 1 round-robin 0 1 1 {errors} 1");
-        let path = once(PATH, &Target { sectors, kind: "multipath", parameters }, UsedBy::Guard)?;
+        let path = once(PATH, &Target { sectors, kind: "multipath", parameters })?;
         (self.volume, self.path) = (self.half(VOLUME, &path)?, Some(id));
         mapper::message(PATH, &format!("reinstate_path {errors}"))
     }
@@ -172,14 +180,17 @@ impl Devices {
     /// call it only while the log does not count on the volume, or before anything is mounted.
     pub(super) fn switch(&mut self, table: Table) -> io::Result<()> {
         self.wait_for_volume(false)?;
-        let mirror = set(MIRROR, &table.target(self.layout.sectors, &self.local, &self.volume))?;
-        self.wait_for_volume(table.has_volume())?;
-        if self.table.is_none() {
+        let mirror =
+            set(MIRROR, &table.target(self.layout.sectors, &self.local, &self.volume), UsedBy::Guard)?;
+        // A device passes flushes on only if one below it had a write cache when its table was loaded (`dm_table_set_restrictions`).
+        // The volume may have one where the local disk has none.
+        if self.table.is_none() || table.has_volume() {
             for it in &self.layout.partitions {
                 let target = linear(it.sectors, &mirror, it.start.saturating_sub(DATA));
-                once(&format!("ha-disk{}", it.number), &target, UsedBy::System)?;
+                set(&format!("ha-disk{}", it.number), &target, UsedBy::System)?;
             }
         }
+        self.wait_for_volume(table.has_volume())?;
         self.table = Some(table);
         Ok(())
     }
@@ -217,8 +228,9 @@ mod tests {
     fn the_status_of_linux_6_1_is_read() {
         for (status, expected) in [
             ("AA 260096/260096 idle", Health::InSync),
-            ("Aa 32768/260096 recover", Health::Recovering { percent: 12 }),
-            ("aA 260096/260096 recover", Health::Recovering { percent: 99 }),
+            ("Aa 32768/260096 recover", Health::VolumeBehind { percent: 12 }),
+            ("aA 260096/260096 recover", Health::LocalBehind { percent: 99 }),
+            ("aa 0/260096 idle", Health::Resyncing),
             ("aa 1024/260096 resync", Health::Resyncing),
             ("AD 260096/260096 idle", Health::VolumeFailed),
             ("DA 260096/260096 idle", Health::LocalFailed),

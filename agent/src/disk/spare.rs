@@ -83,7 +83,8 @@ impl Spare {
 /// The system's command line, with this machine's addresses and console.
 fn arguments(system: &str, standby: &str) -> String {
     let is_network = |word: &&str| ["ip=", "BOOTIF=", "ifname="].iter().any(|key| word.starts_with(key));
-    let is_loaders = |word: &&str| word.starts_with("BOOT_IMAGE=") || word.starts_with("initrd=");
+    let is_loaders =
+        |word: &&str| ["BOOT_IMAGE=", "initrd=", "ha.disk="].iter().any(|key| word.starts_with(key));
     let is_console = |word: &&str| word.starts_with("console=");
     let own = Vec::from_iter(standby.split_whitespace().filter(|word| is_network(word) || is_console(word)));
     let is_replaced = |word: &&str| is_network(word) || is_console(word) && own.iter().any(is_console);
@@ -119,7 +120,7 @@ mod tests {
 
     #[test]
     fn the_old_nodes_addresses_stay_behind() {
-        let system = "BOOT_IMAGE=/boot/vmlinuz root=UUID=1 ro ip=10.0.0.1::::::off console=ttyS1 -- single";
+        let system = "BOOT_IMAGE=/boot/vmlinuz root=UUID=1 ro ha.disk=alone ip=10.0.0.1::::::off console=ttyS1 -- single";
         assert_eq!(
             arguments(system, "ha.standby BOOTIF=01-aa console=ttyS0"),
             "BOOTIF=01-aa console=ttyS0 root=UUID=1 ro -- single"

@@ -1,6 +1,6 @@
 //! Starts the guard from the initial RAM disk, in a place that outlives it and needs nothing from the system's disk.
 
-use super::layout::Layout;
+use super::layout::{Disk, Layout};
 use super::settings::{self, DiskConfig};
 use super::{Log, entries, failed, iscsi, put, run, spare, text};
 use crate::config::Config;
@@ -11,6 +11,7 @@ use std::io::{self, BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 /// The agent's configuration, as the hooks put it into the RAM disk.
 const CONFIG: &str = "/etc/ha-agent/disk.toml";
@@ -25,14 +26,18 @@ const SEARCHED: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 const REPLACED: [&str; 4] = ["ha-agent.service", "iscsid.service", "iscsid.socket", "open-iscsi.service"];
 /// What the guard prints when the disk may be mounted.
 pub(super) const READY: &str = "ready";
+/// For the driver to find the disk, at a start without the guard.
+const DISK_WAIT: Duration = Duration::from_secs(60);
+/// From linux/prctl.h.
+const PR_SET_IO_FLUSHER: nix::libc::c_int = 57;
 
 /// Returns when the disk may be mounted. A guard that fails is started again: going on without one is a human's decision.
 ///
 /// # Errors
 /// The guard cannot be started at all.
 pub fn start() -> io::Result<()> {
-    if text("/proc/cmdline")?.split_whitespace().any(|word| word == "ha.disk=off") {
-        Log::default().say("ha.disk=off: starting from the local disk without asking the members");
+    if has_argument("ha.disk=off")? {
+        start_unguarded();
         return Ok(());
     }
     let mut guard = Command::new(std::env::current_exe()?);
@@ -45,7 +50,25 @@ pub fn start() -> io::Result<()> {
             return Ok(());
         }
         child.wait()?;
-        std::thread::sleep(std::time::Duration::from_secs(5));
+        std::thread::sleep(Duration::from_secs(5));
+    }
+}
+
+/// Whether the kernel's command line has this word.
+pub(super) fn has_argument(argument: &str) -> io::Result<bool> {
+    Ok(text("/proc/cmdline")?.split_whitespace().any(|word| word == argument))
+}
+
+/// The disk is marked before anything is mounted: `single` and `emergency` never reach the unit that tells the leader. This is the
+/// emergency exit, so no failure closes it.
+fn start_unguarded() {
+    let (mut log, began) = (Log::default(), Instant::now());
+    log.say("ha.disk=off: starting from the local disk without asking the members");
+    while Disk::labelled().next().is_none() && began.elapsed() < DISK_WAIT {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    if let Err(error) = Disk::void_copies() {
+        log.say(format_args!("{error}; run `ha-agent disk void-copy` before the next start"));
     }
 }
 
@@ -84,9 +107,24 @@ fn settle_quietly() -> io::Result<Settled> {
     let group = "/sys/fs/cgroup/cgroup.procs";
     std::fs::exists(group)?.then(|| put(group, "0")).transpose()?;
     put("/proc/self/oom_score_adj", "-1000")?;
+    if let Err(error) = become_io_flusher() {
+        Log::default().say(format_args!(
+            "warning: with swap on this disk the guard can hang; it needs Linux 5.6 ({error})"
+        ));
+    }
     move_out().map_err(failed("move the guard out of the RAM disk"))?;
     mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE)?;
     Ok(Settled { config, disk, inherited })
+}
+
+/// When this process needs memory, the kernel no longer writes pages out to get it: that would wait for the mirror, which waits for
+/// the guard. Threads and children inherit it (PR_SET_IO_FLUSHER(2const)).
+fn become_io_flusher() -> nix::Result<()> {
+    let (on, unused): (nix::libc::c_ulong, nix::libc::c_ulong) = (1, 0);
+    #[expect(unsafe_code, reason = "nix does not wrap this option")]
+    // SAFETY: the call takes numbers only.
+    let result = unsafe { nix::libc::prctl(PR_SET_IO_FLUSHER, on, unused, unused, unused) };
+    nix::errno::Errno::result(result).map(drop)
 }
 
 pub(super) fn below(root: &str, path: &Path) -> PathBuf {

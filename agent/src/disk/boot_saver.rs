@@ -1,0 +1,115 @@
+//! Keeps the kernel and RAM disk on the volume up to date, in a thread of its own: saving may hang with either disk.
+//!
+//! It saves only while the mirror has the volume. Otherwise a spare would get a kernel whose modules the copy lacks.
+
+use super::layout::Layout;
+use super::start::SYSTEM;
+use super::{boot_files, enable, iscsi, text};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// Between two looks for a new kernel.
+const SAVE_EVERY: Duration = Duration::from_secs(30);
+/// The same while the copy waits for it.
+const PAUSE: Duration = Duration::from_secs(1);
+/// Before a failure is reported. At each start, /boot may be mounted some time after the root file system.
+const FAILURE_GRACE: Duration = Duration::from_secs(60);
+
+#[derive(Clone)]
+pub(super) struct BootSaver(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    /// Of the volume, while files may be saved on it.
+    address: Option<String>,
+    /// Counts how often the volume has left the mirror.
+    detachments: u64,
+    /// That count at the last save.
+    saved: Option<u64>,
+    /// Why the last save failed, and since when none has succeeded.
+    failure: Option<(String, Instant)>,
+}
+
+impl BootSaver {
+    /// `is_saved`: this kernel was started from the volume.
+    pub(super) fn new(is_saved: bool) -> BootSaver {
+        BootSaver(Arc::new(Mutex::new(State { saved: is_saved.then_some(0), ..State::default() })))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn save_to(&self, address: Option<String>) {
+        self.state().address = address;
+    }
+
+    /// Call it before the volume leaves the mirror.
+    pub(super) fn detach(&self) {
+        let mut state = self.state();
+        (state.address, state.detachments) = (None, state.detachments + 1);
+    }
+
+    /// Whether the files were saved since the volume joined the mirror.
+    pub(super) fn is_current(&self) -> bool {
+        let state = self.state();
+        state.saved == Some(state.detachments)
+    }
+
+    pub(super) fn failure(&self) -> Option<String> {
+        let (why, since) = self.state().failure.clone()?;
+        (since.elapsed() >= FAILURE_GRACE).then_some(why)
+    }
+
+    /// The failure, or why the files were never saved.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        self.failure()
+            .or_else(|| self.state().saved.is_none().then(|| "the system has not started yet".to_owned()))
+    }
+
+    /// `head`: the disk with the partition table.
+    pub(super) fn start(&self, head: Option<PathBuf>, layout: Layout) -> io::Result<()> {
+        let saver = self.clone();
+        thread::Builder::new()
+            .name("boot-files".into())
+            .spawn(move || saver.run(head.as_deref(), &layout))
+            .map(drop)
+    }
+
+    fn run(&self, head: Option<&Path>, layout: &Layout) {
+        let mut saved_at = None;
+        loop {
+            thread::sleep(PAUSE);
+            if self.is_current() && saved_at.is_some_and(|at: Instant| at.elapsed() < SAVE_EVERY) {
+                continue;
+            }
+            let (address, detachments) = {
+                let state = self.state();
+                (state.address.clone(), state.detachments)
+            };
+            // A RAM disk without the hook would start a spare from whatever disk it finds.
+            let Some(volume) =
+                address.and_then(|it| iscsi::device(&it)).filter(|_| enable::has_hooks(SYSTEM))
+            else {
+                continue;
+            };
+            let has_modules = || {
+                nix::unistd::sync();
+                self.state().detachments == detachments
+            };
+            let boot = Path::new(SYSTEM).join("boot");
+            let save = |args| boot_files::save(&volume.node(), &boot, head, layout, args, has_modules);
+            let failure = text("/proc/cmdline").and_then(save).err();
+            let failure = failure.map(|error| format!("cannot save the kernel on the volume: {error}"));
+            let mut state = self.state();
+            if failure.is_none() {
+                (state.saved, saved_at) = (Some(detachments), Some(Instant::now()));
+            }
+            let since = state.failure.take().map_or_else(Instant::now, |(_, since)| since);
+            state.failure = failure.map(|why| (why, since));
+        }
+    }
+}
