@@ -80,6 +80,9 @@ pub struct VolumeConfig {
     /// tgt's backing store type.
     #[serde(default)]
     pub backing_type: BackingType,
+    /// Each write is durable when it is answered. For copies of local disks: the kernel's mirror ignores a flush that fails.
+    #[serde(skip)]
+    pub is_synchronous: bool,
 }
 
 /// How tgt reads and writes the backing (`tgtadm --bstype`).

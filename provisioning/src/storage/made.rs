@@ -34,6 +34,7 @@ impl NewVolumes {
             target: format!("{}:{name}", self.target_prefix),
             backing: self.directory.join(format!("{name}{ENDING}")),
             backing_type: self.backing_type,
+            is_synchronous: true,
         }
     }
 

@@ -69,6 +69,9 @@ impl Tgt {
         let doing = format!("create the logical unit of target {tid} from {path} (does it exist?)");
         let (tid, lun) = (tid.to_string(), LUN.to_string());
         let store: &[&str] = match volume.backing_type {
+            BackingType::Direct if volume.is_synchronous => {
+                &["--bstype", "rdwr", "--bsoflags", "direct:sync"]
+            }
             BackingType::Direct => &["--bstype", "rdwr", "--bsoflags", "direct"],
             BackingType::Cached => &["--bstype", "rdwr"],
             BackingType::Aio => &["--bstype", "aio"],
