@@ -1,9 +1,7 @@
 //! Carries out what the engine wants. An output has all that is needed: nothing here looks at the engine or its state.
 
 use super::*;
-use policies::{
-    Contact, Doubt, Effect, FenceDevice, FenceLevel, Means, Outcome, Probe, Step, Target, WatchedBy,
-};
+use policies::{Contact, Doubt, Effect, FenceLevel, Means, Outcome, Probe, Step, Target, WatchedBy};
 
 /// For the answer of a service whose node has an agent.
 const HTTP_PROBE_MAX: Duration = Duration::from_secs(3);
@@ -205,10 +203,7 @@ impl<O: Outside> Loop<O> {
 
     fn read_outlets(&mut self, at: &FenceLevel, ticket: u64) {
         let reader = self.executor.outlet_reader(at);
-        let count = match at.node.fencing.get(at.level) {
-            Some(FenceDevice::Agent { devices }) => devices.len(),
-            Some(_) | None => 0,
-        };
+        let count = at.node.fencing.get(at.level).map_or(0, |device| device.agents().len());
         let target = (at.level == 0).then(|| Target::FenceDevice(at.node.name.clone()));
         self.work(async move {
             let asked = clock::mono();
