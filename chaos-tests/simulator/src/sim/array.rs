@@ -34,7 +34,7 @@ pub struct Array {
     stale: BTreeSet<(VolumeId, NodeId)>,
     /// Who is connected to each volume. A session outlives the right to it until it is dropped.
     sessions: BTreeMap<VolumeId, BTreeSet<NodeId>>,
-    snapshots: BTreeSet<(VolumeId, SnapshotName)>,
+    pub(super) snapshots: BTreeSet<(VolumeId, SnapshotName)>,
     /// What each volume was put back to, if nobody has had it since.
     restored: BTreeMap<VolumeId, SnapshotName>,
     /// The VLAN of each node's port.

@@ -82,6 +82,8 @@ pub enum Fault {
     Provider { device: usize, manner: Manner, length: u64 },
     /// The copy of a node's disk does not answer it.
     Stall { node: NodeId, length: u64 },
+    /// The node's local disk drops out of its mirror, and returns at the next start.
+    DiskDropsOut { node: NodeId },
     /// An operator does something.
     Order(Order),
     /// Only where instances are held.

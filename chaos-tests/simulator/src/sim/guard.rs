@@ -6,7 +6,7 @@ use super::machine::Life;
 use super::member::Call;
 use super::world::Inner;
 use checkers::Fact;
-use ha_agent::disk::rules::{self, Content, Label, Move, Start};
+use ha_agent::disk::rules::{self, Content, Freshness, Label, Move, Start};
 use policies::{
     Bytes, DiskAnswer, DiskOrders, DiskReport, Epoch, MemberId, Mirror, NodeId, SnapshotName, VolumeId,
 };
@@ -28,12 +28,24 @@ pub struct Disks {
     volumes: BTreeMap<VolumeId, Data>,
     snapshots: BTreeMap<(VolumeId, SnapshotName), Data>,
     local: BTreeMap<NodeId, (Label, Data)>,
+    /// What a disk that has dropped out still holds, until it is in sync again. `local` has what its system sees.
+    stale: BTreeMap<NodeId, Data>,
     guards: BTreeMap<NodeId, Guard>,
     /// Until when the storage does not answer a node.
     pub(super) stalled: BTreeMap<NodeId, u64>,
 }
 
 impl Disks {
+    /// The kernel drops a half only if the other is complete.
+    pub(super) fn drop_out(&mut self, node: &NodeId, now: u64) {
+        if let Some(guard) = self.guards.get_mut(node).filter(|it| it.in_sync_at.is_some_and(|at| now >= at))
+            && let Some((_, data)) = self.local.get(node).filter(|(it, _)| it.content == Content::Mirrored)
+        {
+            self.stale.entry(node.clone()).or_insert(*data);
+            guard.in_sync_at = Some(u64::MAX);
+        }
+    }
+
     pub(super) fn keep(&mut self, volume: &VolumeId, name: SnapshotName) {
         let data = self.volumes.get(volume).copied().flatten();
         self.snapshots.entry((volume.clone(), name)).or_insert(data);
@@ -63,7 +75,7 @@ impl Inner {
     /// `is_enabled`: it has an instance on its own disk.
     pub(super) fn guard_for_ever(&mut self, node: NodeId, is_enabled: bool) {
         if is_enabled {
-            let label = Label { node: node.clone(), placed: None, content: Content::Own };
+            let label = Label { node: node.clone(), placed: None, content: Content::Own, is_detached: true };
             self.disks.local.insert(node.clone(), (label, Some(0)));
         }
         let pause = self.dice.between(TICK / 2, TICK * 3 / 2);
@@ -154,11 +166,21 @@ impl Inner {
     ) -> Option<Mirror> {
         let (label, local) = self.disks.local.get(node).cloned().unzip();
         let copy = self.reach(node, orders).map(|volume| self.disks.volumes.get(&volume).copied().flatten());
-        let (content, number) = match (rules::start(orders, label.as_ref(), is_spare), copy) {
-            (Start::Refuse(_), _) | (Start::Fill, None) => return None,
+        let stale = self.disks.stale.get(node).copied();
+        let freshness = match (copy, stale) {
+            (None, _) => Freshness::Unknown,
+            (Some(_), Some(_)) => Freshness::Stale,
+            (Some(_), None) => Freshness::Current,
+        };
+        let (content, number) = match (rules::start(orders, label.as_ref(), freshness, is_spare), copy) {
+            (Start::Refuse(_) | Start::AwaitVolume, _) | (Start::Fill, None) => return None,
             (Start::Report(mirror), _) => return Some(mirror),
             (Start::Mirrored, None) => return Some(Mirror::Stalled),
-            (Start::Alone(content), _) => (content, local.flatten()),
+            (Start::Alone(content), _) => (content, self.disks.stale.remove(node).or(local).flatten()),
+            (Start::Mirrored, Some(copy)) if stale.is_some() => {
+                guard.in_sync_at = Some(self.now + self.dice.between(0, COPYING_MAX));
+                (Content::Mirrored, copy)
+            }
             (Start::Mirrored, Some(_)) => {
                 guard.in_sync_at = Some(self.now);
                 (Content::Mirrored, local.flatten())
@@ -169,7 +191,12 @@ impl Inner {
             }
         };
         let (instance, epoch) = (orders.instance.clone(), orders.epoch);
-        let label = Label { node: node.clone(), placed: Some((instance.clone(), epoch)), content };
+        let label = Label {
+            node: node.clone(),
+            placed: Some((instance.clone(), epoch)),
+            content,
+            is_detached: guard.in_sync_at.is_none(),
+        };
         self.disks.local.insert(node.clone(), (label, number));
         guard.is_mounted = true;
         self.fact(Fact::Mounted { node: node.clone(), instance, epoch, number });
@@ -183,8 +210,9 @@ impl Inner {
         let is_in_sync = guard.in_sync_at.is_some_and(|at| now >= at) && reached.is_some();
         if is_in_sync && runs {
             label.content = Content::Mirrored;
+            self.disks.stale.remove(node);
         }
-        let is_filling = label.content == Content::Filling;
+        let is_filling = label.content == Content::Filling || self.disks.stale.contains_key(node);
         let mirror = match (guard.in_sync_at, &reached) {
             (None, None) => Mirror::Detached,
             (None, Some(_)) => Mirror::Ready,
@@ -212,6 +240,9 @@ impl Inner {
             Some(Move::Attach) => guard.in_sync_at = Some(now + self.dice.between(0, COPYING_MAX)),
             Some(Move::Detach) => guard.in_sync_at = None,
             None => {}
+        }
+        if let Some((label, _)) = self.disks.local.get_mut(node) {
+            label.is_detached = guard.in_sync_at.is_none();
         }
         mirror
     }

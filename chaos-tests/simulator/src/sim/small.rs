@@ -2,6 +2,7 @@
 //!
 //! Why it exists: these faults need tens of thousands of seeds, so a seed has few nodes, few seconds, and only troubles that meet.
 
+use super::array::Manner;
 use super::fault::{Fault, Order};
 use super::machine::Mood;
 use super::script::{Mode, Script, death, manner, member, mood, node, node_names, policy};
@@ -129,8 +130,8 @@ fn trouble_inside(dice: &mut Dice, script: &Script) -> Fault {
     }
 }
 
-/// Two instances on local disks, in a third of all seeds with rounds. Storage stalls, nodes fail and restart, operators move,
-/// back up, restore and read old disks.
+/// Two instances on local disks, in a third of all seeds with rounds. Storage stalls, disks drop out, nodes fail and restart,
+/// operators move, back up, restore and read old disks.
 pub(super) fn with_disks(seed: u64) -> Script {
     let dice = &mut Dice::of(seed, "disks");
     let mut script = rack(dice, seed, Mode::Disks, 3, 2);
@@ -174,7 +175,35 @@ pub(super) fn with_disks(seed: u64) -> Script {
             _ => vec![(at, Fault::Provider { device: 0, manner: manner(dice), length })],
         });
     }
+    if dice.chance(250) {
+        faults.extend(disk_drops_out(dice, &script));
+    }
+    if dice.chance(150) {
+        faults.extend(restore_with_late_commands(dice, &script));
+    }
     faults.sort_by_key(|(at, _)| *at);
     script.faults = faults;
     script
+}
+
+/// The storage carries out the first commands of the fence late, when the same node could have its volumes back.
+fn restore_with_late_commands(dice: &mut Dice, script: &Script) -> [(u64, Fault); 3] {
+    let (at, instance) = (dice.between(7_000, script.end - 8_000), dice.between(0, script.instances - 1));
+    [
+        (at - 1_000, Fault::Order(Order::Backup(instance))),
+        (at, Fault::Provider { device: 0, manner: Manner::Late, length: dice.between(100, 600) }),
+        (at, Fault::Order(Order::Restore { instance, in_place: true })),
+    ]
+}
+
+/// The node restarts before a failover can begin, and finds the storage slow.
+fn disk_drops_out(dice: &mut Dice, script: &Script) -> [(u64, Fault); 4] {
+    let (at, node) = (dice.between(4_000, script.end - 8_000), serving(dice, script));
+    let restart = at + dice.between(200, 1_000);
+    [
+        (at, Fault::DiskDropsOut { node: node.clone() }),
+        (restart, Fault::Stall { node: node.clone(), length: dice.between(200, 4_000) }),
+        (restart, Fault::PowerLoss { node: node.clone(), with_bmc: false }),
+        (restart + 10, Fault::SelfBoot { node }),
+    ]
 }

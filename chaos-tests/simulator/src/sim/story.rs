@@ -134,6 +134,7 @@ fn phrases(fault: &Fault) -> Vec<(u64, String)> {
         | Fault::SelfBoot { .. }
         | Fault::FencedBoot
         | Fault::Stall { .. }
+        | Fault::DiskDropsOut { .. }
         | Fault::Service(_)
         | Fault::BreakLeader(_)
         | Fault::Provider { .. } => vec![],

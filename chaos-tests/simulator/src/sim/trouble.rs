@@ -97,6 +97,7 @@ impl Inner {
             Fault::FencedBoot => self.boot_fenced(),
             Fault::Service(fault) => self.happen_to_service(fault),
             Fault::Stall { node, length } => drop(self.disks.stalled.insert(node, self.now + length * MS)),
+            Fault::DiskDropsOut { node } => self.disks.drop_out(&node, self.now),
             other @ (Fault::Hang { .. }
             | Fault::AgentDies { .. }
             | Fault::Panic { .. }
@@ -169,6 +170,7 @@ impl Inner {
             | Fault::Lossy { .. }
             | Fault::SlowDisk { .. }
             | Fault::Stall { .. }
+            | Fault::DiskDropsOut { .. }
             | Fault::FencedBoot
             | Fault::Service(_)
             | Fault::FailingDisk { .. } => {}
@@ -248,8 +250,16 @@ impl Inner {
             }
             Order::Restore { instance: number, in_place } => {
                 let Ok(instance) = format!("i{number:02}").parse() else { return };
-                let last = self.court.scene.state.instances.get(&instance).and_then(|it| it.backups.last());
-                if let Some(backup) = last.map(|it| it.id) {
+                let Some(record) = self.court.scene.state.instances.get(&instance) else { return };
+                // As the API does, which asks the storage first: a backup may be older than the copy of the disk.
+                let is_restorable = |backup: &policies::BackupId| {
+                    let name = policies::SnapshotName::Backup(*backup);
+                    record
+                        .instance
+                        .all_volumes()
+                        .all(|it| self.array.snapshots.contains(&(it.volume.clone(), name)))
+                };
+                if let Some(backup) = record.backups.last().map(|it| it.id).filter(is_restorable) {
                     self.propose(
                         "operator",
                         Command::Restore { instance, backup, in_place, reason: reason() },
