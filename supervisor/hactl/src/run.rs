@@ -478,11 +478,24 @@ impl Session {
             }
             MemberVerb::Transfer { id, wait } => {
                 let transfer = Transfer { to: MemberId(id) };
-                self.client.order_quietly(Method::POST, "/v1/leader", &transfer).await?;
+                self.transfer(&transfer).await?;
                 self.wait_for_transfer(wait.wait, transfer.to).await?;
                 self.print(&transfer, |transfer| format!("member {} leads\n", transfer.to.0))
             }
         }
+    }
+
+    /// The chosen member has a head start of one Raft heartbeat, so on a busy host it can lose the election. Whoever leads
+    /// then is asked again.
+    async fn transfer(&self, transfer: &Transfer) -> Result<(), ClientError> {
+        const ELECTIONS_MAX: usize = 3;
+        for _ in 1..ELECTIONS_MAX {
+            match self.client.order_quietly(Method::POST, "/v1/leader", transfer).await {
+                Err(error) if crate::wait::is_refused_as(&error, supervisor::api::Code::Rejected) => {}
+                result => return result,
+            }
+        }
+        self.client.order_quietly(Method::POST, "/v1/leader", transfer).await
     }
 
     async fn events(
