@@ -491,7 +491,7 @@ impl Session {
         const ELECTIONS_MAX: usize = 3;
         for _ in 1..ELECTIONS_MAX {
             match self.client.order_quietly(Method::POST, "/v1/leader", transfer).await {
-                Err(error) if crate::wait::is_refused_as(&error, supervisor::api::Code::Rejected) => {}
+                Err(error) if crate::wait::is_refused_as(&error, Code::Rejected) => {}
                 result => return result,
             }
         }
