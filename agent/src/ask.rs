@@ -27,7 +27,8 @@ Usage:
   ha-agent gasp --panic --config FILE      report a kernel panic (for a crash kernel's hook)
   ha-agent gasp --shutdown --config FILE   report that the system is shutting down
   ha-agent check --config FILE             check the configuration, its watchdog devices and [hold], send nothing
-  ha-agent disk enable [--config FILE]     mirror the system disk onto a volume from the next restart on; needs [disk] in FILE
+  ha-agent disk enable [--config FILE]     mirror the local disks onto a volume from the next restart on; needs [disk] in FILE
+  ha-agent disk enable --dry-run           say what that would do, or why it cannot
   ha-agent disk disable                    stop that at the next restart
   ha-agent disk void-copy                  in a rescue system: have the copy made anew, because the disk is about to be changed
   ha-agent inventory                       print this node's hardware as a [node.capabilities] table
@@ -51,11 +52,15 @@ pub enum Ask {
 /// Only the first three are for people; the hooks and the unit that `Enable` installs use the others.
 #[derive(Debug, PartialEq, Eq)]
 pub enum DiskVerb {
-    Enable,
+    Enable {
+        is_dry_run: bool,
+    },
     Disable,
     VoidCopy,
     /// Print the configuration for the RAM disk.
     Config,
+    /// On a former spare, print `spare` and its arguments for the network.
+    Identify,
     Start,
     Guard,
     Unguarded,
@@ -103,21 +108,29 @@ impl Ask {
 }
 
 fn disk(words: &[&str]) -> Result<Ask, String> {
-    let (verb, file) = match words {
+    let is_dry_run = words.contains(&"--dry-run");
+    let words = Vec::from_iter(words.iter().copied().filter(|word| *word != "--dry-run"));
+    let (verb, file) = match words.as_slice() {
         _ if words.contains(&"--help") || words.contains(&"-h") => return Ok(Ask::Help),
         [verb] => (*verb, "/etc/ha-agent/agent.toml"),
         [verb, "--config", file] | ["--config", file, verb] => (*verb, *file),
         _ => ("", ""),
     };
     let verb = match verb {
-        "enable" => DiskVerb::Enable,
+        "enable" => DiskVerb::Enable { is_dry_run },
+        _ if is_dry_run => return Err("only `disk enable` takes --dry-run".into()),
         "disable" => DiskVerb::Disable,
         "void-copy" => DiskVerb::VoidCopy,
         "config" => DiskVerb::Config,
+        "identify" => DiskVerb::Identify,
         "start" => DiskVerb::Start,
         "guard" => DiskVerb::Guard,
         "unguarded" => DiskVerb::Unguarded,
-        _ => return Err("write `disk enable [--config FILE]`, `disk disable` or `disk void-copy`".into()),
+        _ => {
+            return Err(
+                "write `disk enable [--dry-run] [--config FILE]`, `disk disable` or `disk void-copy`".into(),
+            );
+        }
     };
     Ok(Ask::Disk(verb, file.into()))
 }

@@ -1,25 +1,33 @@
-//! Mirrors the node's system disk onto a volume, so that a spare can go on from it (`docs/local-disks.md`).
+//! Mirrors the node's local disks onto a volume, so that a spare can go on from it (`docs/local-disks.md`).
 //!
 //! The kernel does the mirroring. The guard starts in the initial RAM disk, builds the mirror, and stays in memory. It makes writes
 //! wait for the volume until the leader has committed that they may go on without it. It decides nothing else.
 
 mod boot_files;
 mod boot_saver;
+mod comparer;
 pub mod enable;
 pub mod guard;
+mod hooks;
 mod iscsi;
 mod label;
 mod layout;
+mod local;
 mod mapper;
 mod mirror;
+mod mount_watcher;
 mod nbd;
 mod offer;
 pub mod rules;
 pub mod settings;
 pub(crate) mod spare;
+mod stack;
 pub mod start;
 mod superblock;
+mod survey;
 pub mod talk;
+mod udev;
+mod view;
 
 use std::fs;
 use std::io::{self, Write};

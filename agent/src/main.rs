@@ -108,10 +108,13 @@ fn run(file: &Path) -> Result<(), Box<dyn Error>> {
 
 fn disk(verb: &DiskVerb, file: &Path) -> Result<(), Box<dyn Error>> {
     match verb {
-        DiskVerb::Enable => Ok(enable::enable(file, &mut io::stdout())?),
+        DiskVerb::Enable { is_dry_run } => Ok(enable::enable(file, *is_dry_run, &mut io::stdout())?),
         DiskVerb::Disable => Ok(enable::disable(&mut io::stdout())?),
         DiskVerb::VoidCopy => Ok(enable::void_copy(&mut io::stdout())?),
         DiskVerb::Config => print(&settings::self_contained(file)?),
+        DiskVerb::Identify => {
+            start::identify()?.map_or(Ok(()), |words| print(&format!("spare {}\n", words.join(" "))))
+        }
         DiskVerb::Start => Ok(start::start()?),
         DiskVerb::Guard => guard(),
         DiskVerb::Unguarded => Ok(enable::unguarded(file)?),

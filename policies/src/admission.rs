@@ -130,6 +130,7 @@ impl ClusterState {
             | Command::Withdraw { .. }
             | Command::Release { .. }
             | Command::OfferDisk { .. }
+            | Command::VerifyDisk { .. }
             | Command::Cordon { .. }
             | Command::Maintain { .. }
             | Command::Delete { what: Object::Provider(_), .. }

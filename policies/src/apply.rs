@@ -220,6 +220,9 @@ impl ClusterState {
             Command::OfferDisk { node, to, reason } => {
                 self.offer_disk(story, node, *to, Order::new(by, reason, story.at))?;
             }
+            Command::VerifyDisk { instance, repair, reason } => {
+                self.verify_disk(story, instance, *repair, &Order::new(by, reason, story.at))?;
+            }
             Command::Webhook(change) => self.change_webhook(story, by, change)?,
             Command::Disk { node, report } => self.take_disk_report(story, node, report)?,
             Command::Access(change) => self.change_access(story, by, change)?,

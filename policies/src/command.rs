@@ -323,6 +323,12 @@ pub enum Command {
         to: IpAddr,
         reason: String,
     },
+    /// Compare an instance's local disk with its copy (`disk_check.rs`).
+    VerifyDisk {
+        instance: InstanceId,
+        repair: bool,
+        reason: String,
+    },
     /// What the guard of a node's local disk sees (`disk_copy.rs`).
     Disk {
         node: NodeId,
@@ -663,6 +669,7 @@ impl Command {
             | Command::Backup { .. }
             | Command::Restore { .. }
             | Command::OfferDisk { .. }
+            | Command::VerifyDisk { .. }
             | Command::Disk { .. }
             | Command::Webhook(_)
             | Command::TookOver { .. }

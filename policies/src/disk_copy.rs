@@ -65,6 +65,7 @@ impl ClusterState {
             stage: copy.map_or(CopyStage::Apart, |copy| copy.stage),
             was_whole: copy.is_some_and(|copy| copy.was_whole),
             volume: record.instance.disk.as_ref().map(|disk| disk.volume.volume.clone()),
+            verify: copy.and_then(|copy| copy.verifying).map(|verifying| verifying.order),
         })
     }
 
@@ -96,14 +97,17 @@ impl ClusterState {
         }
         let trouble =
             report.trouble.as_deref().map(|text| printable(&text.chars().take(TEXT_MAX).collect::<String>()));
-        let seen = DiskCopy { percent: None, trouble, ..copy.clone() };
+        let mut seen = DiskCopy { percent: None, trouble, ..copy.clone() };
+        let policy = self.policies.get(&record.policy).map(|it| &it.policy.disks);
+        seen.take_checks(report, policy.map_or(&[], |it| &it.verify_windows), index, at);
         let enter = |stage, older| DiskCopy { stage, older, version: index, since: at, ..seen.clone() };
         let until_now = Some(Older { as_of: at, snapshot: None });
-        let splits = self.rounds(record).is_some() && record.evacuate.is_none();
+        let splits = self.rounds(record).is_some() && record.evacuate.is_none() && seen.verifying.is_none();
         let next = match (copy.stage, report.mirror) {
             (_, Mirror::Unguarded) if self.loss_max(record).is_none() => return Some(Change::Copy(None)),
             (_, Mirror::Unguarded) if copy.was_whole || copy.stage != CopyStage::Apart => {
-                DiskCopy { was_whole: false, began: record.epoch, ..enter(CopyStage::Apart, None) }
+                let void = enter(CopyStage::Apart, None);
+                DiskCopy { was_whole: false, began: record.epoch, verified: None, ..void }
             }
             (CopyStage::Whole, Mirror::Stalled) => enter(CopyStage::Apart, until_now),
             (CopyStage::Whole, Mirror::InSync) if splits => enter(CopyStage::Apart, until_now),
@@ -150,6 +154,9 @@ impl ClusterState {
             older: None,
             percent: None,
             trouble: None,
+            unprotected: vec![],
+            verifying: None,
+            verified: None,
         })
     }
 
@@ -193,7 +200,11 @@ impl ClusterState {
         }
         let is_staged = copy.as_ref().is_none_or(|copy| copy.version == story.index);
         let told = copy.as_ref().map_or_else(|| "given up".to_owned(), ToString::to_string);
-        record.copy = copy.map(Box::new);
+        let before = std::mem::replace(&mut record.copy, copy.map(Box::new));
+        let is_other_loss = before.zip(record.copy.as_ref()).is_some_and(|(before, copy)| {
+            copy.tell_checks(&before, story, &name, node);
+            copy.unprotected != before.unprotected
+        });
         if is_staged {
             let stage = record.copy.as_ref().map(|copy| copy.stage);
             story.tell(
@@ -202,6 +213,8 @@ impl ClusterState {
                 json!({ "instance": name, "node": node, "stage": stage }),
                 format!("the copy of {name}'s disk is {told}"),
             );
+        }
+        if is_staged || is_other_loss {
             // It was given for another loss.
             self.node_mut(node)?.approved = None;
         }
@@ -253,7 +266,7 @@ impl ClusterState {
     /// Why the instance would not come back by itself if its node failed now.
     pub fn disk_obstacle(&self, record: &InstanceRecord, now: Wall) -> Option<Waiting> {
         match self.fallback(record, Some(now)) {
-            Ok(None | Some((_, true))) => None,
+            Ok(None | Some((_, true))) => unprotected(record),
             Ok(Some((older, false))) => Some(behind(record, older)),
             Err(why) => Some(why),
         }
@@ -271,13 +284,13 @@ impl ClusterState {
         }
         let from = self.nodes.get(&record.node);
         let failed = from.filter(|from| matches!(from.verdict, Verdict::Failed(_))).map(|from| from.judged);
-        match self.fallback(record, failed)? {
-            None => Ok(None),
-            Some((older, is_within)) if is_within || from.is_some_and(|from| from.approved.is_some()) => {
-                Ok(Some(Rollback::Disk(older)))
-            }
-            Some((older, _)) => Err(behind(record, older)),
-        }
+        let fallback = self.fallback(record, failed)?;
+        let loss = match fallback {
+            Some((older, false)) => Some(behind(record, older)),
+            None | Some((_, true)) => unprotected(record),
+        };
+        let unapproved = loss.filter(|_| from.is_none_or(|from| from.approved.is_none()));
+        unapproved.map_or_else(|| Ok(fallback.map(|(older, _)| Rollback::Disk(older))), Err)
     }
 
     /// A leader may have decided just as the node got leave to go on alone.
@@ -347,10 +360,16 @@ fn behind(record: &InstanceRecord, older: Older) -> Waiting {
     Waiting::DiskBehind { instance: record.instance.name.clone(), as_of: older.as_of }
 }
 
+fn unprotected(record: &InstanceRecord) -> Option<Waiting> {
+    let mounts = record.copy.as_ref().map(|copy| copy.unprotected.clone()).filter(|it| !it.is_empty())?;
+    Some(Waiting::UnprotectedMounts { instance: record.instance.name.clone(), mounts })
+}
+
 impl DiskCopy {
     /// The instance has a new node, for which the volume is all there is.
     pub(crate) fn move_on(&mut self, story: &Story) {
         (self.stage, self.version, self.since) = (CopyStage::Whole, story.index, story.at);
         (self.was_whole, self.older, self.percent, self.trouble) = (true, None, Some(0), None);
+        (self.unprotected, self.verifying, self.verified) = (vec![], None, None);
     }
 }

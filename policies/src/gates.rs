@@ -198,7 +198,9 @@ fn closed_by(why: &Waiting) -> Option<Name> {
         Waiting::FencesInFlight { .. } => Name::FencesInFlight,
         Waiting::FencesPer10Min { .. } => Name::FencesPer10Min,
         Waiting::FirstHeartbeat { .. } => Name::Starting,
-        Waiting::NoDiskCopy { .. } | Waiting::DiskBehind { .. } => Name::Disk,
+        Waiting::NoDiskCopy { .. } | Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. } => {
+            Name::Disk
+        }
         Waiting::NoFittingSpare { .. } => Name::Spare,
         Waiting::Shadow { .. } | Waiting::Approval { .. } | Waiting::OutsideWindow { .. } => Name::Mode,
         Waiting::QuorumNeeds { .. } | Waiting::HandsOver { .. } => Name::Quorum,

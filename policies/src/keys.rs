@@ -297,6 +297,11 @@ pub const KEYS: &[Key] = &[
         Kind::Word,
         "provider for new copies of disks; unset: the only one of kind `iscsi` or `openstack`",
     ),
+    key(
+        "disks.verify_windows",
+        Kind::Windows,
+        "quiet hours, in UTC, in each of which a comparison of disk and copy begins (`Sun 02:00-04:00`); none: only on request",
+    ),
     optional(
         "services.restarts_max",
         Kind::Count,

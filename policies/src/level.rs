@@ -28,7 +28,9 @@ impl Command {
             Command::Lead { step, .. } => step.needs(),
             Command::Access(change) => change.needs(),
             Command::SetPolicy { policy, .. } => policy.needs(),
+            Command::Disk { report, .. } if report.checks.is_some() => Level::SERVICES,
             Command::Stop { .. }
+            | Command::VerifyDisk { .. }
             | Command::Start { .. }
             | Command::Rename { .. }
             | Command::Webhook(_)
@@ -72,7 +74,7 @@ impl Policy {
     fn needs(&self) -> Level {
         let drills = !self.spares.drill_windows.is_empty() || self.spares.drill_every.is_some();
         let is_scheduled = drills || self.backups.every.is_some();
-        if !self.services.is_default() {
+        if !self.services.is_default() || !self.disks.verify_windows.is_empty() {
             Level::SERVICES
         } else if is_scheduled || !self.disks.is_unset() || self.detection.suspect_after < GAP_MIN {
             Level::PROOFS
@@ -85,7 +87,13 @@ impl Policy {
 impl Step {
     pub(crate) fn needs(&self) -> Level {
         match self {
-            Step::Withhold { why: Waiting::CannotFinish { .. } | Waiting::NotSeenRunning { .. }, .. }
+            Step::Withhold {
+                why:
+                    Waiting::CannotFinish { .. }
+                    | Waiting::NotSeenRunning { .. }
+                    | Waiting::UnprotectedMounts { .. },
+                ..
+            }
             | Step::Expire { .. }
             | Step::Finalize { .. }
             | Step::Fail { .. }

@@ -202,7 +202,7 @@ impl ClusterState {
                 let record = self.node_mut(&node)?;
                 match record.verdict {
                     // An ordered move waits for this too.
-                    _ if is_behind && matches!(record.withheld, Some(Waiting::DiskBehind { .. })) => {
+                    _ if is_behind && record.withheld.as_ref().is_some_and(Waiting::is_data_loss) => {
                         record.approved = Some(order(reason));
                     }
                     _ if record.has_failed_service() => record.approved = Some(order(reason)),
@@ -268,6 +268,7 @@ impl ClusterState {
             | Command::Access(_)
             | Command::Restore { .. }
             | Command::OfferDisk { .. }
+            | Command::VerifyDisk { .. }
             | Command::Disk { .. }
             | Command::Retire { .. }
             | Command::Webhook(_)

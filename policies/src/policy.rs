@@ -320,6 +320,9 @@ pub struct LocalDisks {
     /// Where new copies are made. Absent: at the only provider that can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<ProviderId>,
+    /// Disk and copy are compared once in each of these.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub verify_windows: Vec<Window>,
 }
 
 impl LocalDisks {
@@ -595,10 +598,12 @@ impl Policy {
         {
             return Err(BadPolicy::Unreadable(format!("spares.give_up: {} is listed twice", twice.1)));
         }
-        if self.spares.drill_windows.len() > WINDOWS_MAX {
-            return Err(BadPolicy::Unreadable(format!(
-                "spares.drill_windows: more than {WINDOWS_MAX} windows"
-            )));
+        let windows = [
+            ("spares.drill_windows", &self.spares.drill_windows),
+            ("disks.verify_windows", &self.disks.verify_windows),
+        ];
+        if let Some((key, _)) = windows.into_iter().find(|(_, windows)| windows.len() > WINDOWS_MAX) {
+            return Err(BadPolicy::Unreadable(format!("{key}: more than {WINDOWS_MAX} windows")));
         }
         self.acting.validate()?;
         match at_least.into_iter().find(|((_, left), (_, right))| left < right) {

@@ -5,6 +5,7 @@ use crate::command::{Documents, DrillResult, Pause, Rejected};
 use crate::plan::{Evidence, FenceProof, Intent, Older, Phase, Plan, Rollback, Start, Verdict};
 use crate::policy::Policy;
 use crate::records::{Record, Records};
+use crate::verification::{Verified, Verifying};
 use crate::waiting::Waiting;
 use crate::webhook::Webhook;
 use crate::window::second;
@@ -539,6 +540,13 @@ pub struct DiskCopy {
     pub percent: Option<u8>,
     /// What the guard says an operator has to mend.
     pub trouble: Option<String>,
+    /// Mount points whose data a spare would not have.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unprotected: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verifying: Option<Verifying>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified: Option<Verified>,
 }
 
 impl DiskCopy {
@@ -553,6 +561,9 @@ impl fmt::Display for DiskCopy {
         match (self.stage, self.older) {
             (CopyStage::Whole, _) if self.percent.is_some() => {
                 write!(f, "whole; the local disk is being filled")
+            }
+            (CopyStage::Whole, _) if self.differing().is_some() => {
+                write!(f, "written to, but not identical")
             }
             (CopyStage::Whole, _) => write!(f, "whole"),
             (CopyStage::Apart, Some(older)) => write!(f, "behind since {}", second(older.as_of)),

@@ -146,6 +146,8 @@ pub enum Waiting {
     },
     /// The copy of the local disk lacks more than the policy allows to lose.
     DiskBehind { instance: InstanceId, as_of: Wall },
+    /// The copy of the local disk lacks the data of these mount points.
+    UnprotectedMounts { instance: InstanceId, mounts: Vec<String> },
     /// No spare fits.
     NoFittingSpare {
         /// Each node that was looked at and what it misses.
@@ -238,6 +240,11 @@ pub enum Waiting {
 const SPARES_NAMED_MAX: usize = 10;
 
 impl Waiting {
+    /// True if a move would lose data of the local disk, which an approval accepts.
+    pub(crate) fn is_data_loss(&self) -> bool {
+        matches!(self, Waiting::DiskBehind { .. } | Waiting::UnprotectedMounts { .. })
+    }
+
     /// The same with only the first few spares.
     #[must_use]
     pub fn shortened(&self) -> Waiting {
@@ -431,6 +438,14 @@ impl fmt::Display for Waiting {
                 write!(
                     f,
                     "the copy of its local disk is behind: a spare would lose what was written after {as_of}"
+                )?;
+                advise(f, format_args!("; to accept that, run `hactl failover approve {instance}`"))
+            }
+            Waiting::UnprotectedMounts { instance, mounts } => {
+                write!(
+                    f,
+                    "a spare would lack data of {}, which the mirror does not cover",
+                    mounts.join(", ")
                 )?;
                 advise(f, format_args!("; to accept that, run `hactl failover approve {instance}`"))
             }

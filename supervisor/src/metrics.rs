@@ -248,6 +248,7 @@ impl Metrics {
             | Command::Backup { .. }
             | Command::Restore { .. }
             | Command::OfferDisk { .. }
+            | Command::VerifyDisk { .. }
             | Command::Disk { .. }
             | Command::Webhook(_)
             | Command::TookOver { .. } => {}

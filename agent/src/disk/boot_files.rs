@@ -3,7 +3,7 @@
 //! There are two slots, each a header, a kernel and a RAM disk. The newer one is never written to.
 
 use super::label::{self, framed, unframed};
-use super::layout::{Layout, METADATA, SECTOR};
+use super::layout::{Layout, SECTOR};
 use super::{entries, failed, text};
 use serde::{Deserialize, Serialize};
 use std::fs::File;
@@ -67,25 +67,41 @@ fn newest(volume: &Path, area: u64) -> io::Result<Option<(u64, Header)>> {
     Ok(found.into_iter().max_by_key(|(_, header)| header.generation))
 }
 
-/// Copies the kernel and RAM disk from `boot`, and the partition table from `disk`, unless the volume has them.
+fn no_kernel() -> io::Error {
+    io::Error::other("the volume holds no kernel")
+}
+
+/// Where the slots begin on a volume of so many sectors. A cloud rounds its size up, so there may be a gap before them.
+pub(super) fn area(sectors: u64) -> io::Result<u64> {
+    sectors.checked_sub(2 * SLOT).ok_or_else(no_kernel)
+}
+
+/// Of the disks that the volume is a copy of.
+pub(super) fn layout(volume: &Path, sectors: u64) -> io::Result<Layout> {
+    let (_, header) = newest(volume, area(sectors)?)?.ok_or_else(no_kernel)?;
+    Ok(header.files.layout)
+}
+
+/// Copies the kernel and RAM disk from `boot`, unless the volume has them. `sectors`: of the volume.
 ///
 /// `confirm` is asked last, whether the copy has the kernel's modules too. If not, the kernel before stays in use.
 pub(super) fn save(
     volume: &Path,
+    sectors: u64,
     boot: &Path,
-    disk: Option<&Path>,
     layout: &Layout,
     args: String,
     confirm: impl FnOnce() -> bool,
 ) -> io::Result<()> {
-    let no_kernel = || io::Error::other("/boot has no kernel with a RAM disk");
-    let [kernel, initrd] = newest_kernel(boot).ok_or_else(no_kernel)?.map(File::open);
+    let none = || io::Error::other("/boot has no kernel with a RAM disk");
+    let [kernel, initrd] = newest_kernel(boot).ok_or_else(none)?.map(File::open);
     let (kernel, initrd) = (kernel?, initrd?);
     let stamp = |file: &File| file.metadata().map(|it| (it.len(), it.mtime()));
     let (stamps, nics) =
         ([stamp(&kernel)?, stamp(&initrd)?], nics().into_iter().map(|(name, _)| name).collect());
     let files = BootFiles { layout: layout.clone(), args, nics, files: stamps };
-    let last = newest(volume, layout.sectors)?;
+    let area = area(sectors)?;
+    let last = newest(volume, area)?;
     if last.as_ref().is_some_and(|(_, header)| header.files == files) {
         return Ok(());
     }
@@ -95,13 +111,10 @@ pub(super) fn save(
             "kernel and RAM disk have {length} bytes; there is room for {room}"
         )));
     }
-    if let Some(disk) = disk {
-        label::write(volume, 0, &label::read(disk, 0..METADATA)?)?;
-    }
     let (slot, generation) = match last {
-        Some((slot, header)) if slot == layout.sectors => (slot + SLOT, header.generation + 1),
-        Some((_, header)) => (layout.sectors, header.generation + 1),
-        None => (layout.sectors, 0),
+        Some((slot, header)) if slot == area => (slot + SLOT, header.generation + 1),
+        Some((_, header)) => (area, header.generation + 1),
+        None => (area, 0),
     };
     label::zero(volume, slot..slot + HEADER)?;
     let mut out = File::options().write(true).open(volume)?;
@@ -118,8 +131,7 @@ pub(super) fn save(
 
 /// Reads the kernel and the RAM disk into these files. `sectors`: of the volume.
 pub(super) fn load(volume: &Path, sectors: u64, to: [&mut File; 2]) -> io::Result<BootFiles> {
-    let none = || io::Error::other("the volume holds no kernel");
-    let (slot, header) = newest(volume, sectors.checked_sub(2 * SLOT).ok_or_else(none)?)?.ok_or_else(none)?;
+    let (slot, header) = newest(volume, area(sectors)?)?.ok_or_else(no_kernel)?;
     let mut from = File::open(volume)?;
     from.seek(SeekFrom::Start((slot + HEADER) * SECTOR))?;
     for (file, (length, _)) in to.into_iter().zip(header.files.files) {
@@ -141,13 +153,13 @@ mod tests {
     #[test]
     fn the_newest_confirmed_kernel_is_kept_and_a_torn_header_leaves_the_one_before() {
         let folder = tempfile::tempdir().unwrap();
-        let (boot, layout) = (folder.path(), Layout { sectors: 4096, partitions: vec![] });
-        let (volume, sectors) = (boot.join("volume"), layout.sectors + 2 * SLOT);
+        let (boot, layout) = (folder.path(), Layout::new(3000, vec![]));
+        let (volume, sectors) = (boot.join("volume"), 4096 + 2 * SLOT);
         File::create(&volume).unwrap().set_len(sectors * SECTOR).unwrap();
         let install = |version: &str, is_confirmed: bool| {
             fs::write(boot.join(format!("vmlinuz-{version}")), version).unwrap();
             fs::write(boot.join(format!("initrd.img-{version}")), "ram disk").unwrap();
-            save(&volume, boot, None, &layout, "quiet".to_owned(), || is_confirmed).unwrap();
+            save(&volume, sectors, boot, &layout, "quiet".to_owned(), || is_confirmed).unwrap();
         };
         let loaded = || {
             let [mut kernel, mut initrd] = ["k", "i"].map(|name| File::create(boot.join(name)).unwrap());

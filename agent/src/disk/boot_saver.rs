@@ -1,12 +1,12 @@
-//! Keeps the kernel and RAM disk on the volume up to date, in a thread of its own: saving may hang with either disk.
+//! Keeps the kernel, RAM disk and partition table on the volume up to date, in a thread of its own: saving may hang with either disk.
 //!
 //! It saves only while the mirror has the volume. Otherwise a spare would get a kernel whose modules the copy lacks.
 
-use super::layout::Layout;
+use super::layout::{Disk, Layout};
 use super::start::SYSTEM;
-use super::{boot_files, enable, iscsi, text};
+use super::{boot_files, hooks, iscsi, label, text};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,6 +25,8 @@ pub(super) struct BootSaver(Arc<Mutex<State>>);
 struct State {
     /// Of the volume, while files may be saved on it.
     address: Option<String>,
+    /// The local disk, once it has the partition table.
+    head: Option<Disk>,
     /// Counts how often the volume has left the mirror.
     detachments: u64,
     /// That count at the last save.
@@ -43,8 +45,9 @@ impl BootSaver {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn save_to(&self, address: Option<String>) {
-        self.state().address = address;
+    pub(super) fn save_to(&self, address: Option<String>, head: Option<Disk>) {
+        let mut state = self.state();
+        (state.address, state.head) = (address, head);
     }
 
     /// Call it before the volume leaves the mirror.
@@ -70,29 +73,25 @@ impl BootSaver {
             .or_else(|| self.state().saved.is_none().then(|| "the system has not started yet".to_owned()))
     }
 
-    /// `head`: the disk with the partition table.
-    pub(super) fn start(&self, head: Option<PathBuf>, layout: Layout) -> io::Result<()> {
+    pub(super) fn start(&self, layout: Layout) -> io::Result<()> {
         let saver = self.clone();
-        thread::Builder::new()
-            .name("boot-files".into())
-            .spawn(move || saver.run(head.as_deref(), &layout))
-            .map(drop)
+        thread::Builder::new().name("boot-files".into()).spawn(move || saver.run(&layout)).map(drop)
     }
 
-    fn run(&self, head: Option<&Path>, layout: &Layout) {
+    fn run(&self, layout: &Layout) {
         let mut saved_at = None;
         loop {
             thread::sleep(PAUSE);
             if self.is_current() && saved_at.is_some_and(|at: Instant| at.elapsed() < SAVE_EVERY) {
                 continue;
             }
-            let (address, detachments) = {
+            let (address, head, detachments) = {
                 let state = self.state();
-                (state.address.clone(), state.detachments)
+                (state.address.clone(), state.head.clone(), state.detachments)
             };
             // A RAM disk without the hook would start a spare from whatever disk it finds.
             let Some(volume) =
-                address.and_then(|it| iscsi::device(&it)).filter(|_| enable::has_hooks(SYSTEM))
+                address.and_then(|it| iscsi::device(&it)).filter(|_| hooks::are_installed(SYSTEM))
             else {
                 continue;
             };
@@ -101,7 +100,10 @@ impl BootSaver {
                 self.state().detachments == detachments
             };
             let boot = Path::new(SYSTEM).join("boot");
-            let save = |args| boot_files::save(&volume.node(), &boot, head, layout, args, has_modules);
+            let save = |args| {
+                boot_files::save(&volume.node(), volume.sectors()?, &boot, layout, args, has_modules)?;
+                head.map_or(Ok(()), |head| label::copy_head(&head, &volume))
+            };
             let failure = text("/proc/cmdline").and_then(save).err();
             let failure = failure.map(|error| format!("cannot save the kernel on the volume: {error}"));
             let mut state = self.state();

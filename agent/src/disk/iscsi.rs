@@ -34,6 +34,14 @@ fn parts(address: &str) -> io::Result<(String, String, u32)> {
     read().ok_or_else(|| io::Error::other(format!("{address:?} is not the address of an iSCSI volume")))
 }
 
+/// The `ID_PATH` that udev gives the volume (`handle_scsi_iscsi` in systemd's udev-builtin-path_id.c).
+pub(super) fn udev_path(address: &str) -> io::Result<String> {
+    let (portal, target, lun) = parts(address)?;
+    let lun =
+        if lun < 256 { lun.to_string() } else { format!("0x{:04x}{:04x}00000000", lun & 0xffff, lun >> 16) };
+    Ok(format!("ip-{}-iscsi-{target}-lun-{lun}", portal.replace(['[', ']'], "")))
+}
+
 fn session(target: &str) -> Option<PathBuf> {
     let is_it = |session: &PathBuf| text(session.join("targetname")).is_ok_and(|name| name == target);
     entries("/sys/class/iscsi_session").into_iter().find(is_it)

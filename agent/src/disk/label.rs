@@ -1,8 +1,9 @@
 //! Reads and writes the guard's own sectors of a disk.
 
 use super::failed;
-use super::layout::{DATA, Disk, LABEL, METADATA, SECTOR};
+use super::layout::{DATA, Disk, LABEL, METADATA, SECTOR, SETUP};
 use super::rules::{Content, Label};
+use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fs::File;
@@ -37,7 +38,11 @@ fn bytes(sectors: u64) -> usize {
 
 pub(super) fn read(device: &Path, sectors: Range<u64>) -> io::Result<Vec<u8>> {
     let mut block = vec![0; bytes(sectors.end - sectors.start)];
-    let read = File::open(device).and_then(|file| file.read_exact_at(&mut block, sectors.start * SECTOR));
+    let read = File::open(device).and_then(|file| {
+        // The device mapper writes past the cache of the devices below it, and keeps that cache alive.
+        posix_fadvise(&file, 0, 0, PosixFadviseAdvice::POSIX_FADV_DONTNEED)?;
+        file.read_exact_at(&mut block, sectors.start * SECTOR)
+    });
     read.map(|()| block).map_err(failed(format!("read {}", device.display())))
 }
 
@@ -59,6 +64,12 @@ pub(super) fn is_zero(device: &Path, sectors: Range<u64>) -> io::Result<bool> {
     Ok(read(device, sectors)?.iter().all(|byte| *byte == 0))
 }
 
+/// Copies the partition table and boot loader, if they differ.
+pub(super) fn copy_head(from: &Disk, to: &Disk) -> io::Result<()> {
+    let head = read(&from.node(), 0..METADATA)?;
+    if head == read(&to.node(), 0..METADATA)? { Ok(()) } else { write(&to.node(), 0, &head) }
+}
+
 impl Disk {
     pub(super) fn label(&self) -> io::Result<Option<Label>> {
         Ok(unframed(&read(&self.node(), LABEL..DATA)?))
@@ -75,7 +86,7 @@ impl Disk {
 
     /// Makes the kernel take it for a new half of a mirror.
     pub(super) fn forget_mirror(&self) -> io::Result<()> {
-        zero(&self.node(), METADATA..LABEL)
+        zero(&self.node(), METADATA..SETUP)
     }
 
     /// Makes the next guard copy everything, for the bitmap misses what is written without one. Gives the labelled disks.

@@ -1,27 +1,48 @@
-//! A disk's partitions as the kernel has read them, and where the guard keeps its own data.
+//! The disks of a machine, and where the guard keeps its own data.
 //!
 //! ```text
 //! sector     0  partition table and boot loader; outside the mirror, and copied beside it
 //!         1024  the mirror's superblock and bitmap
+//!         1976  the setup (`local.rs`); only on a local disk
 //!         2040  the label; only on a local disk
-//!         2048  mirrored, up to the end of the disk
-//!          end  only on the volume: the kernel and RAM disk for a spare
+//!         2048  mirrored: the rest of the system disk, then each further disk whole
+//!          end  only on the volume, in its last 512 MiB: the kernel and RAM disk for a spare
 //! ```
 
-use super::{entries, number};
+use super::{entries, number, text};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 
 pub(super) const SECTOR: u64 = 512;
 pub(super) const METADATA: u64 = 1024;
+pub(super) const SETUP: u64 = 1976;
 pub(super) const LABEL: u64 = 2040;
 pub(super) const DATA: u64 = 2048;
+/// In one mirror. Their table must fit into one request to the device mapper.
+pub(super) const DISKS_MAX: usize = 16;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The disks that the system sees, whichever disks hold them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Layout {
+    /// Of all disks together.
     pub(super) sectors: u64,
-    pub(super) partitions: Vec<Partition>,
+    /// The sectors of each disk after the system disk.
+    #[serde(default)]
+    pub(super) further: Vec<u64>,
+    /// Unused. A standby image of release 1a15dda cannot read a layout without it.
+    partitions: Vec<Partition>,
+}
+
+impl Layout {
+    pub(super) fn new(system: u64, further: Vec<u64>) -> Layout {
+        Layout { sectors: system + further.iter().sum::<u64>(), further, partitions: vec![] }
+    }
+
+    /// The sectors of the system disk.
+    pub(super) fn system(&self) -> u64 {
+        self.further.iter().fold(self.sectors, |rest, sectors| rest.saturating_sub(*sectors))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,27 +53,41 @@ pub(super) struct Partition {
 }
 
 /// A whole block device, by its directory in sysfs.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Disk(pub(super) PathBuf);
 
 impl Disk {
     /// The disks inside this machine.
     pub(super) fn local() -> impl Iterator<Item = Disk> {
-        let is_inside = |disk: &PathBuf| {
-            disk.join("device").exists()
-                && number(disk.join("removable")).is_ok_and(|removable| removable == 0)
-                && disk.canonicalize().is_ok_and(|path| !path.to_string_lossy().contains("/session"))
-        };
-        entries("/sys/block").into_iter().filter(is_inside).map(Disk)
+        entries("/sys/block").into_iter().map(Disk).filter(Disk::is_local)
+    }
+
+    /// Not one over iSCSI. A server may start from a Fibre Channel disk, so that counts.
+    pub(super) fn is_local(&self) -> bool {
+        self.0.join("device").exists()
+            && number(self.0.join("removable")).is_ok_and(|removable| removable == 0)
+            // One path to an NVMe namespace, which has no device file.
+            && !number(self.0.join("hidden")).is_ok_and(|hidden| hidden == 1)
+            && self.0.canonicalize().is_ok_and(|path| !path.to_string_lossy().contains("/session"))
+    }
+
+    pub(super) fn name(&self) -> String {
+        self.0.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
     pub(super) fn node(&self) -> PathBuf {
-        Path::new("/dev").join(self.0.file_name().unwrap_or_default())
+        Path::new("/dev").join(self.name())
     }
 
     /// `MAJOR:MINOR`.
     pub(super) fn id(&self) -> io::Result<String> {
-        super::text(self.0.join("dev"))
+        text(self.0.join("dev"))
+    }
+
+    /// What tells it from the machine's other disks after a restart: as NVMe, SCSI and virtio report it.
+    pub(super) fn wwid(&self) -> Option<String> {
+        let read = |file| text(self.0.join(file)).ok().filter(|it| !it.is_empty());
+        ["wwid", "device/wwid", "serial"].into_iter().find_map(read)
     }
 
     pub(super) fn sectors(&self) -> io::Result<u64> {
@@ -64,27 +99,29 @@ impl Disk {
         number(self.0.join("queue/logical_block_size")).is_ok_and(|size| size == SECTOR)
     }
 
-    pub(super) fn partitions(&self) -> impl Iterator<Item = PathBuf> {
-        entries(&self.0).into_iter().filter(|it| it.join("partition").exists())
+    pub(super) fn has_partitions(&self) -> bool {
+        entries(&self.0).iter().any(|it| it.join("partition").exists())
     }
 
-    /// # Errors
-    /// Also if a partition lies where the guard keeps its data.
-    pub(super) fn layout(&self) -> io::Result<Layout> {
-        let mut partitions = vec![];
-        for at in self.partitions() {
+    /// As the kernel has read them.
+    pub(super) fn partitions(&self) -> io::Result<Vec<Partition>> {
+        let read = |at: PathBuf| {
             let [number, start, sectors] = ["partition", "start", "size"].map(|name| number(at.join(name)));
-            let partition = Partition { number: number?, start: start?, sectors: sectors? };
-            if partition.start < DATA {
-                return Err(io::Error::other(format!(
-                    "partition {} of {} starts at sector {}, and the mirror needs the space before sector {DATA}",
-                    partition.number,
-                    self.node().display(),
-                    partition.start
-                )));
-            }
-            partitions.push(partition);
-        }
-        Ok(Layout { sectors: self.sectors()?, partitions })
+            Ok(Partition { number: number?, start: start?, sectors: sectors? })
+        };
+        entries(&self.0).into_iter().filter(|it| it.join("partition").exists()).map(read).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_layout_passes_between_this_release_and_the_second() {
+        let old = r#"{"sectors":9000,"partitions":[{"number":1,"start":2048,"sectors":99}]}"#;
+        assert_eq!(serde_json::from_str::<Layout>(old).unwrap().system(), 9000);
+        let new = serde_json::to_string(&Layout::new(9000, vec![1000])).unwrap();
+        assert_eq!(new, r#"{"sectors":10000,"further":[1000],"partitions":[]}"#);
     }
 }

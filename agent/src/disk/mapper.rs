@@ -1,4 +1,4 @@
-//! The kernel's device mapper, by the ioctls of `linux/dm-ioctl.h`. Every device here has one target.
+//! The kernel's device mapper, by the ioctls of `linux/dm-ioctl.h`.
 //!
 //! Not by `dmsetup`: starting a process needs memory, and there may be none to free while writes wait for the volume.
 
@@ -8,16 +8,18 @@ use nix::sys::stat::{major, minor};
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
 
 const CONTROL: &str = "/dev/mapper/control";
 /// The sizes of `struct dm_ioctl` and `struct dm_target_spec`.
 const HEADER: usize = 312;
 const SPEC: usize = 40;
-/// Of a request, and of its answer. The longest has a few hundred bytes.
+/// Of a request, and of its answer. The longest has a line of less than 80 bytes for each disk.
 const BUFFER: usize = 2048;
-/// Where `struct dm_ioctl` has `data_start` and `dev`.
+/// Where `struct dm_ioctl` has `data_start`, `dev` and `uuid`.
 const DATA_START: usize = 16;
 const DEV: usize = 40;
+const UUID: usize = 176;
 
 const CREATE: u8 = 3;
 const REMOVE: u8 = 4;
@@ -26,11 +28,13 @@ const SUSPEND: u8 = 6;
 const DEV_STATUS: u8 = 7;
 const TABLE_LOAD: u8 = 9;
 const TABLE_STATUS: u8 = 12;
+const LIST_VERSIONS: u8 = 13;
 const TARGET_MSG: u8 = 14;
 const SUSPEND_FLAG: u32 = 1 << 1;
+const TABLE_FLAG: u32 = 1 << 4;
 const SKIP_LOCKFS_FLAG: u32 = 1 << 10;
 
-/// One line of a table, from sector 0.
+/// One line of a table. It begins where the line before it ends.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Target {
     pub(super) sectors: u64,
@@ -38,18 +42,29 @@ pub(super) struct Target {
     pub(super) parameters: String,
 }
 
-/// Who uses a device. The values are udev cookies.
-#[derive(Clone, Copy)]
-pub(super) enum UsedBy {
-    Guard = 0,
-    /// `DM_UDEV_PRIMARY_SOURCE_FLAG` of libdevmapper.h. Without it, udev drops the device's links when the system starts (`55-dm.rules`).
-    System = 0x40 << 16,
+impl Target {
+    pub(super) fn linear(sectors: u64, below: &str, start: u64) -> Target {
+        Target { sectors, kind: "linear", parameters: format!("{below} {start}") }
+    }
 }
+
+/// Who uses a device.
+#[derive(Clone, Copy)]
+pub(super) enum UsedBy<'a> {
+    Guard,
+    System { uuid: &'a str },
+}
+
+/// `DM_UDEV_PRIMARY_SOURCE_FLAG` of libdevmapper.h, as a cookie. Without it, udev drops a device's links when the system starts
+/// (`55-dm.rules`).
+const PRIMARY_SOURCE: u32 = 0x40 << 16;
 
 #[derive(Default)]
 struct Request<'a> {
     command: u8,
     name: &'a str,
+    uuid: &'a str,
+    targets: u32,
     flags: u32,
     cookie: u32,
     data: &'a [u8],
@@ -57,12 +72,13 @@ struct Request<'a> {
 
 impl Request<'_> {
     fn bytes(&self) -> io::Result<[u8; BUFFER]> {
-        let targets = u32::from(self.command == TABLE_LOAD);
         let [size, start] = [BUFFER, HEADER].map(|it| u32::try_from(it).unwrap_or_default());
         // Version 4.0.0, `data_size`, `data_start`, `target_count`, `open_count`, `flags`, `event_nr`, `padding`, `dev`.
-        let fields = [4, 0, 0, size, start, targets, 0, self.flags, self.cookie, 0, 0, 0];
+        let fields = [4, 0, 0, size, start, self.targets, 0, self.flags, self.cookie, 0, 0, 0];
         let mut bytes =
             Vec::from_iter(fields.into_iter().flat_map(u32::to_ne_bytes).chain(self.name.bytes()));
+        bytes.resize(UUID, 0);
+        bytes.extend(self.uuid.bytes());
         bytes.resize(HEADER, 0);
         bytes.extend(self.data);
         // At least one zero ends the data's text.
@@ -100,7 +116,7 @@ fn id(answer: [u8; BUFFER]) -> String {
 }
 
 /// The device's id, if it exists.
-pub(super) fn find(name: &str) -> io::Result<Option<String>> {
+fn find(name: &str) -> io::Result<Option<String>> {
     match request(DEV_STATUS, name).send() {
         Ok(answer) => Ok(Some(id(answer))),
         Err(error) if error.raw_os_error() == Some(Errno::ENXIO as i32) => Ok(None),
@@ -108,10 +124,38 @@ pub(super) fn find(name: &str) -> io::Result<Option<String>> {
     }
 }
 
-/// Gives the new device's id. If that fails, no empty device is left for [`find`].
-pub(super) fn create(name: &str, target: &Target, used_by: UsedBy) -> io::Result<String> {
-    request(CREATE, name).send_to("create")?;
-    load(name, target).and_then(|()| resume(name, used_by)).or_else(|error| {
+/// Whether the module for this kind of target is loaded.
+pub(super) fn has_target(kind: &str) -> io::Result<bool> {
+    let answer = request(LIST_VERSIONS, "").send().map_err(failed("list the kinds of targets"))?;
+    Ok(answer.split(|byte| *byte == 0).any(|name| name == kind.as_bytes()))
+}
+
+/// The file of a device with this id.
+pub(super) fn node(id: &str) -> io::Result<PathBuf> {
+    let directory = Path::new("/sys/dev/block").join(id).canonicalize()?;
+    Ok(Path::new("/dev").join(directory.file_name().unwrap_or_default()))
+}
+
+/// Makes a device or changes its table, and gives its id.
+pub(super) fn set(name: &str, table: &[Target], used_by: UsedBy) -> io::Result<String> {
+    if find(name)?.is_none() {
+        return create(name, table, used_by);
+    }
+    load(name, table)?;
+    suspend(name)?;
+    resume(name, used_by)
+}
+
+/// Makes a device unless it exists, and gives its id.
+pub(super) fn once(name: &str, table: &[Target]) -> io::Result<String> {
+    find(name)?.map_or_else(|| create(name, table, UsedBy::Guard), Ok)
+}
+
+/// If that fails, no empty device is left for [`find`].
+fn create(name: &str, table: &[Target], used_by: UsedBy) -> io::Result<String> {
+    let uuid = if let UsedBy::System { uuid } = used_by { uuid } else { "" };
+    Request { uuid, ..request(CREATE, name) }.send_to("create")?;
+    load(name, table).and_then(|()| resume(name, used_by)).or_else(|error| {
         request(REMOVE, name)
             .send_to("remove")
             .map_err(|also| io::Error::other(format!("{error}; {also}")))?;
@@ -119,20 +163,23 @@ pub(super) fn create(name: &str, target: &Target, used_by: UsedBy) -> io::Result
     })
 }
 
-/// Changes the table of a device, and gives its id.
-pub(super) fn replace(name: &str, target: &Target, used_by: UsedBy) -> io::Result<String> {
-    load(name, target)?;
-    suspend(name)?;
-    resume(name, used_by)
-}
-
-fn load(name: &str, target: &Target) -> io::Result<()> {
-    // `sector_start`, `length`, `status` and `next`.
-    let numbers = [0, target.sectors, 0].into_iter().flat_map(u64::to_ne_bytes);
-    let mut data = Vec::from_iter(numbers.chain(target.kind.bytes()));
-    data.resize(SPEC, 0);
-    data.extend(target.parameters.bytes());
-    Request { data: &data, ..request(TABLE_LOAD, name) }.send_to("load the table of").map(drop)
+fn load(name: &str, table: &[Target]) -> io::Result<()> {
+    let (mut data, mut start) = (vec![], 0);
+    for target in table {
+        let (at, length) = (data.len(), (SPEC + target.parameters.len() + 1).next_multiple_of(8));
+        // `sector_start`, `length`, `status` and `next`.
+        data.extend([start, target.sectors].into_iter().flat_map(u64::to_ne_bytes));
+        data.extend(
+            [0, u32::try_from(length).map_err(io::Error::other)?].into_iter().flat_map(u32::to_ne_bytes),
+        );
+        data.extend(target.kind.bytes());
+        data.resize(at + SPEC, 0);
+        data.extend(target.parameters.bytes());
+        data.resize(at + length, 0);
+        start += target.sectors;
+    }
+    let targets = u32::try_from(table.len()).map_err(io::Error::other)?;
+    Request { targets, data: &data, ..request(TABLE_LOAD, name) }.send_to("load the table of").map(drop)
 }
 
 /// Waits for the I/O that is under way, and holds the rest.
@@ -141,7 +188,8 @@ pub(super) fn suspend(name: &str) -> io::Result<()> {
 }
 
 fn resume(name: &str, used_by: UsedBy) -> io::Result<String> {
-    Request { cookie: used_by as u32, ..request(SUSPEND, name) }.send_to("resume").map(id)
+    let cookie = if matches!(used_by, UsedBy::Guard) { 0 } else { PRIMARY_SOURCE };
+    Request { cookie, ..request(SUSPEND, name) }.send_to("resume").map(id)
 }
 
 pub(super) fn message(name: &str, text: &str) -> io::Result<()> {
@@ -151,14 +199,21 @@ pub(super) fn message(name: &str, text: &str) -> io::Result<()> {
 
 /// What `dmsetup status` prints after the target's kind.
 pub(super) fn status(name: &str) -> io::Result<String> {
-    let answer = request(TABLE_STATUS, name).send_to("read the status of")?;
-    let start = u32::from_ne_bytes(field(&answer, DATA_START)) as usize;
-    Ok(answer
-        .iter()
-        .skip(start + SPEC)
-        .take_while(|byte| **byte != 0)
-        .map(|byte| char::from(*byte))
-        .collect())
+    Ok(first_target(&request(TABLE_STATUS, name).send_to("read the status of")?).1)
+}
+
+/// The table of a device that has one linear target, if it exists.
+pub(super) fn linear_table(name: &str) -> io::Result<Option<Target>> {
+    let table = |_| Request { flags: TABLE_FLAG, ..request(TABLE_STATUS, name) }.send_to("read the table of");
+    let target = find(name)?.map(table).transpose()?.map(|answer| first_target(&answer));
+    Ok(target.map(|(sectors, parameters)| Target { sectors, kind: "linear", parameters }))
+}
+
+/// Its length and its text.
+fn first_target(answer: &[u8]) -> (u64, String) {
+    let start = u32::from_ne_bytes(field(answer, DATA_START)) as usize;
+    let text = answer.iter().skip(start + SPEC).take_while(|byte| **byte != 0).map(|byte| char::from(*byte));
+    (u64::from_ne_bytes(field(answer, start + 8)), text.collect())
 }
 
 #[cfg(test)]
@@ -168,11 +223,20 @@ mod tests {
     /// The offsets are those of `struct dm_ioctl`.
     #[test]
     fn a_request_has_the_kernels_layout() {
-        let request = Request { command: TABLE_LOAD, name: "ha-disk1", flags: 2, cookie: 7, data: b"data" };
+        let request = Request {
+            command: TABLE_LOAD,
+            name: "ha-disk1",
+            uuid: "HA",
+            targets: 1,
+            flags: 2,
+            cookie: 7,
+            data: b"data",
+        };
         let bytes = request.bytes().unwrap();
         let number = |at| u32::from_ne_bytes(field(&bytes, at));
         assert_eq!([0, 12, DATA_START, 20, 28, 32].map(number), [4, 2048, 312, 1, 2, 7]);
         assert_eq!((&field(&bytes, 48), &field(&bytes, 312)), (b"ha-disk1\0", b"data\0"));
+        assert_eq!(&field(&bytes, 48 + 128), b"HA\0");
     }
 
     #[test]

@@ -1,9 +1,10 @@
 //! The device-mapper devices of the mirror (the kernel's `admin-guide/device-mapper/dm-raid.rst`).
 //!
 //! ```text
-//! ha-disk1, ha-disk2 ...     the partitions, which the system mounts
+//! ha-disk ...                what the system sees (`view.rs`)
+//! ha-mirror-head             the sectors before the metadata: of the local disk, or of the volume until that disk is filled
 //! ha-mirror                  RAID 1, or one half alone
-//! ha-mirror-local, -meta     the local disk      ha-mirror-volume, -meta    the volume
+//! ha-mirror-local, -meta     the local disks     ha-mirror-volume, -meta    the volume
 //!                                                ha-mirror-path             multipath: holds I/O that fails
 //!                                                ha-mirror-errors           makes every failure one that multipath holds
 //! ```
@@ -12,11 +13,14 @@
 //! like a lost path, and passes on a refusal such as "no space" or "write protected" (`blk_path_error` in linux/blk_types.h). A RAID 1 with
 //! a single half reports every failure as a plain I/O error (`call_bio_endio` in drivers/md/raid1.c), so one lies in between.
 
-use super::layout::{DATA, Disk, LABEL, Layout, METADATA};
-use super::mapper::{self, Target, UsedBy};
-use super::text;
+use super::layout::{DATA, Disk, Layout, METADATA, SETUP};
+use super::local::LocalHalf;
+use super::mapper::{self, Target, UsedBy, once, set};
+use super::{label, put, text, view};
 use std::io;
+use std::path::Path;
 
+const HEAD: &str = "ha-mirror-head";
 const MIRROR: &str = "ha-mirror";
 const LOCAL: &str = "ha-mirror-local";
 const VOLUME: &str = "ha-mirror-volume";
@@ -58,8 +62,8 @@ impl Table {
             Target { sectors, kind: "raid", parameters }
         };
         match self {
-            Table::Local => linear(sectors, &local[1], 0),
-            Table::Volume => linear(sectors, &volume[1], 0),
+            Table::Local => Target::linear(sectors, &local[1], 0),
+            Table::Volume => Target::linear(sectors, &volume[1], 0),
             Table::Tracking => raid("", "- -"),
             Table::Both => raid(&format!("{FULL_SPEED} write_mostly 1 "), &both),
             Table::ToVolume => raid(&format!("rebuild 1 {FULL_SPEED} write_mostly 1 "), &both),
@@ -90,83 +94,109 @@ pub(super) enum Health {
     VolumeFailed,
 }
 
+/// Whether the kernel is comparing the halves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scrub {
+    Running {
+        percent: u8,
+    },
+    /// With the sectors that the last `check` has counted, in blocks of 64 KiB.
+    Idle {
+        mismatches: u64,
+    },
+}
+
 /// `raid1 2 Aa 32768/260096 recover 0 0 -`
-fn health(status: &str) -> Option<Health> {
-    let mut words = status.split_whitespace().skip(2);
+fn status(line: &str) -> Option<(Health, Scrub)> {
+    let mut words = line.split_whitespace().skip(2);
     let (halves, (done, all), action) = (words.next()?, words.next()?.split_once('/')?, words.next()?);
     let (done, all): (u64, u64) = (done.parse().ok()?, all.parse().ok()?);
     let percent = u8::try_from(done.saturating_mul(100).checked_div(all)?.min(99)).ok()?;
-    Some(match halves.as_bytes() {
+    let is_scrubbing = ["check", "repair"].contains(&action);
+    let health = match halves.as_bytes() {
         [b'D', _] => Health::LocalFailed,
         [_, b'D'] => Health::VolumeFailed,
-        b"AA" if done == all && action == "idle" => Health::InSync,
+        b"AA" if is_scrubbing || done == all && action == "idle" => Health::InSync,
         b"AA" if action == "resync" => Health::Resyncing,
         // Also for a moment before the kernel has chosen what to do (`rs_get_progress` in drivers/md/dm-raid.c).
         b"aa" => Health::Resyncing,
         [b'A', _] => Health::VolumeBehind { percent },
         _ => Health::LocalBehind { percent },
-    })
+    };
+    let mismatches = words.next()?.parse().ok()?;
+    // A scrub that is only requested still shows the end of the one before.
+    let percent = if done == all { 0 } else { percent };
+    Some((health, if is_scrubbing { Scrub::Running { percent } } else { Scrub::Idle { mismatches } }))
 }
 
-/// Makes a device or changes its table, and gives its id.
-fn set(name: &str, target: &Target, used_by: UsedBy) -> io::Result<String> {
-    match mapper::find(name)? {
-        Some(_) => mapper::replace(name, target, used_by),
-        None => mapper::create(name, target, used_by),
-    }
-}
-
-/// Makes a device unless it exists, and gives its id.
-fn once(name: &str, target: &Target) -> io::Result<String> {
-    mapper::find(name)?.map_or_else(|| mapper::create(name, target, UsedBy::Guard), Ok)
-}
-
-fn linear(sectors: u64, below: &str, start: u64) -> Target {
-    Target { sectors, kind: "linear", parameters: format!("{below} {start}") }
-}
-
+#[derive(Default)]
 pub(super) struct Devices {
     pub(super) layout: Layout,
     /// `None` until it is made.
     pub(super) table: Option<Table>,
+    /// The ids of each half's metadata and data.
     local: [String; 2],
     volume: [String; 2],
-    /// The volume's device, which is another after a new login.
-    path: Option<String>,
+    /// The ids of the volume's device, which is another after a new login, and of `ha-mirror-errors`.
+    path: Option<(String, String)>,
+    head: String,
+    /// The id of the disk or volume that `head` shows.
+    head_source: String,
+    /// What the system sees, each after the device below it.
+    view: Vec<view::Device>,
+}
+
+/// `data`: the table of what is mirrored.
+fn half(name: &str, below: &str, data: &[Target]) -> io::Result<[String; 2]> {
+    let metadata = Target::linear(SETUP - METADATA, below, METADATA);
+    Ok([once(&format!("{name}-meta"), &[metadata])?, once(name, data)?])
 }
 
 impl Devices {
-    pub(super) fn new(layout: Layout) -> Devices {
-        let (local, volume) = Default::default();
-        Devices { layout, table: None, local, volume, path: None }
-    }
-
-    /// The ids of its metadata and data.
-    fn half(&self, name: &str, below: &str) -> io::Result<[String; 2]> {
-        Ok([
-            once(&format!("{name}-meta"), &linear(LABEL - METADATA, below, METADATA))?,
-            once(name, &linear(self.layout.sectors - DATA, below, DATA))?,
-        ])
-    }
-
-    pub(super) fn use_local(&mut self, disk: &Disk) -> io::Result<()> {
-        self.local = self.half(LOCAL, &disk.id()?)?;
-        Ok(())
+    pub(super) fn use_local(&mut self, LocalHalf { system, further }: &LocalHalf) -> io::Result<()> {
+        let first = further.iter().fold(self.layout.sectors, |rest, (_, used)| rest.saturating_sub(*used));
+        let mut data = vec![Target::linear(first.saturating_sub(DATA), &system.id()?, DATA)];
+        for (disk, used) in further {
+            data.push(Target::linear(*used, &disk.id()?, 0));
+        }
+        self.local = half(LOCAL, &system.id()?, &data)?;
+        // A page that changes while it is written reaches the halves in different states. With this flag, which the devices
+        // above inherit, file systems and swap wait instead. Linux has it from 5.10 on.
+        let flag = format!("/sys/dev/block/{}/queue/stable_writes", self.local[1]);
+        if Path::new(&flag).exists() { put(flag, "1") } else { Ok(()) }
     }
 
     /// Also after the volume was lost: what waits for it goes on.
     pub(super) fn use_volume(&mut self, volume: &Disk) -> io::Result<()> {
         let (id, sectors) = (volume.id()?, self.layout.sectors);
         let parameters = format!("raid1 4 0 nosync region_size {} 2 - {id} - -", region(sectors));
-        let target = Target { sectors, kind: "raid", parameters };
-        let errors = match self.path.as_ref() == Some(&id) {
-            true => once(ERRORS, &target)?,
-            false => set(ERRORS, &target, UsedBy::Guard)?,
+        let table = [Target { sectors, kind: "raid", parameters }];
+        let errors = match self.path.as_ref().is_some_and(|(before, _)| *before == id) {
+            true => once(ERRORS, &table)?,
+            false => set(ERRORS, &table, UsedBy::Guard)?,
         };
         let parameters = format!("2 queue_mode bio 0 1 1 round-robin 0 1 1 {errors} 1");
-        let path = once(PATH, &Target { sectors, kind: "multipath", parameters })?;
-        (self.volume, self.path) = (self.half(VOLUME, &path)?, Some(id));
+        let path = once(PATH, &[Target { sectors, kind: "multipath", parameters }])?;
+        self.volume = half(VOLUME, &path, &[Target::linear(sectors.saturating_sub(DATA), &path, DATA)])?;
+        self.path = Some((id, errors.clone()));
         mapper::message(PATH, &format!("reinstate_path {errors}"))
+    }
+
+    /// Shows the partition table and boot loader of this disk, or else of the volume. Requests for these never wait for a lost volume.
+    pub(super) fn use_head(&mut self, disk: Option<&Disk>) -> io::Result<()> {
+        let volume = self.path.as_ref().map(|(_, errors)| errors.clone());
+        let below = disk.map(Disk::id).transpose()?.or(volume).ok_or(io::ErrorKind::NotFound)?;
+        let source = disk.map(Disk::id).transpose()?.or(self.path.clone().map(|(volume, _)| volume));
+        self.head_source = source.unwrap_or_default();
+        self.head = set(HEAD, &[Target::linear(METADATA, &below, 0)], UsedBy::Guard)?;
+        Ok(())
+    }
+
+    /// Only a disk that is filled gets the partition table, so that firmware never starts an incomplete one.
+    pub(super) fn move_head(&mut self, volume: &Disk, to: &Disk) -> io::Result<()> {
+        mapper::suspend(HEAD)?;
+        let copied = label::copy_head(volume, to);
+        self.use_head(copied.is_ok().then_some(to)).and(copied)
     }
 
     fn wait_for_volume(&self, waits: bool) -> io::Result<()> {
@@ -180,15 +210,21 @@ impl Devices {
     /// call it only while the log does not count on the volume, or before anything is mounted.
     pub(super) fn switch(&mut self, table: Table) -> io::Result<()> {
         self.wait_for_volume(false)?;
-        let mirror =
-            set(MIRROR, &table.target(self.layout.sectors, &self.local, &self.volume), UsedBy::Guard)?;
-        // A device passes flushes on only if one below it had a write cache when its table was loaded (`dm_table_set_restrictions`).
-        // The volume may have one where the local disk has none.
-        if self.table.is_none() || table.has_volume() {
-            for it in &self.layout.partitions {
-                let target = linear(it.sectors, &mirror, it.start.saturating_sub(DATA));
-                set(&format!("ha-disk{}", it.number), &target, UsedBy::System)?;
+        let target = table.target(self.layout.sectors, &self.local, &self.volume);
+        let mirror = set(MIRROR, &[target], UsedBy::Guard)?;
+        if self.table.is_none() {
+            let (disks, mut partitions) =
+                (view::disks(&self.layout, &self.head, &mirror, mapper::has_target("zero")?), vec![]);
+            let source = Disk(Path::new("/sys/dev/block").join(&self.head_source));
+            for disk in &disks {
+                partitions.extend(view::partitions(disk, &disk.load()?, &source)?);
             }
+            partitions.iter().try_for_each(|it| it.load().map(drop))?;
+            self.view = disks.into_iter().chain(partitions).collect();
+        } else if table.has_volume() {
+            // A device passes flushes on only if one below it had a write cache when its table was loaded
+            // (`dm_table_set_restrictions`). The volume may have one where the local disk has none.
+            self.view.iter().try_for_each(view::Device::reload)?;
         }
         self.wait_for_volume(table.has_volume())?;
         self.table = Some(table);
@@ -200,9 +236,14 @@ impl Devices {
         mapper::suspend(MIRROR)
     }
 
-    pub(super) fn health() -> io::Result<Health> {
-        let status = mapper::status(MIRROR)?;
-        health(&status).ok_or_else(|| io::Error::other(format!("cannot read the mirror's status {status:?}")))
+    pub(super) fn status() -> io::Result<(Health, Scrub)> {
+        let line = mapper::status(MIRROR)?;
+        status(&line).ok_or_else(|| io::Error::other(format!("cannot read the mirror's status {line:?}")))
+    }
+
+    /// `action`: `check` or `repair`.
+    pub(super) fn scrub(action: &str) -> io::Result<()> {
+        mapper::message(MIRROR, action)
     }
 
     /// Requests that wait for the volume, and those that it has answered. Reading from it to find out could not be interrupted.
@@ -226,7 +267,8 @@ mod tests {
 
     #[test]
     fn the_status_of_linux_6_1_is_read() {
-        for (status, expected) in [
+        for (line, expected) in [
+            ("AA 1024/260096 check", Health::InSync),
             ("AA 260096/260096 idle", Health::InSync),
             ("Aa 32768/260096 recover", Health::VolumeBehind { percent: 12 }),
             ("aA 260096/260096 recover", Health::LocalBehind { percent: 99 }),
@@ -235,9 +277,10 @@ mod tests {
             ("AD 260096/260096 idle", Health::VolumeFailed),
             ("DA 260096/260096 idle", Health::LocalFailed),
         ] {
-            assert_eq!(health(&format!("raid1 2 {status} 0 0 -")), Some(expected), "{status}");
+            assert_eq!(status(&format!("raid1 2 {line} 0 0 -")).unwrap().0, expected, "{line}");
         }
-        assert_eq!(health(""), None);
+        assert_eq!(status("raid1 2 AA 9/9 idle 128 0 -").unwrap().1, Scrub::Idle { mismatches: 128 });
+        assert_eq!(status(""), None);
     }
 
     #[test]

@@ -134,6 +134,7 @@ mod tests {
             stage,
             was_whole,
             volume: "web-disk-7".parse().ok(),
+            verify: None,
         }
     }
 

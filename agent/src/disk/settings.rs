@@ -5,7 +5,7 @@ use serde::Deserialize;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// How this node logs in to the storage.
+/// How this node logs in to the storage, and what it mirrors.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskConfig {
@@ -14,6 +14,12 @@ pub struct DiskConfig {
     pub chap_user: Option<String>,
     chap_secret: Option<String>,
     chap_secret_file: Option<PathBuf>,
+    /// Mount points whose disks are mirrored beside the system's.
+    #[serde(default)]
+    pub protect: Vec<PathBuf>,
+    /// Mount points that a spare may start without.
+    #[serde(default)]
+    pub expendable: Vec<PathBuf>,
 }
 
 impl std::fmt::Debug for DiskConfig {
@@ -34,6 +40,13 @@ impl DiskConfig {
             Err("disk: initiator and chap_user must be 1 to 223 characters, without spaces".to_owned())
         } else if secrets != usize::from(self.chap_user.is_some()) {
             Err("disk: set chap_user with either chap_secret_file or chap_secret, or none of them".to_owned())
+        } else if !self
+            .protect
+            .iter()
+            .chain(&self.expendable)
+            .all(|it| it.is_absolute() && it.parent().is_some())
+        {
+            Err("disk: protect and expendable take mount points below /, such as \"/srv\"".to_owned())
         } else {
             Ok(())
         }

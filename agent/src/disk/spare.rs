@@ -3,22 +3,76 @@
 use super::boot_files::{self, BootFiles};
 use super::iscsi::{self, Initiator};
 use super::talk::Leader;
-use super::{offer, run, settings, text};
+use super::{entries, offer, put, run, settings, text};
 use crate::kexec;
+use serde::{Deserialize, Serialize};
+use std::fs::File;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// The spare's own configuration. The disk has that of the node on which the instance ran first.
 pub(super) const CONFIG: &str = "/etc/ha-agent/spare.toml";
 pub(super) const LAYOUT: &str = "/etc/ha-agent/layout.json";
-pub(super) const LINKS: &str = "/etc/systemd/network";
-pub(super) const LINK_PREFIX: &str = "10-ha-agent-";
+const LINKS: &str = "/etc/systemd/network";
+const LINK_PREFIX: &str = "10-ha-agent-";
 
 /// For a login. Then the members are asked again.
 const LOGIN_MAX: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+
+/// What a standby image adds to the RAM disk and the command line. A spare keeps it on its disk, to start from there later.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Identity {
+    /// By path. One has the node's key.
+    files: Vec<(String, String)>,
+    /// The kernel's arguments for the network.
+    pub(super) arguments: Vec<String>,
+}
+
+impl std::fmt::Debug for Identity {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Identity").field("arguments", &self.arguments).finish_non_exhaustive()
+    }
+}
+
+impl Identity {
+    /// As this RAM disk has it.
+    pub(super) fn read() -> io::Result<Identity> {
+        let files = [CONFIG.into()].into_iter().chain(links());
+        let files = files.map(|file| Ok((file.to_string_lossy().into_owned(), text(file)? + "\n")));
+        let arguments =
+            text("/proc/cmdline")?.split_whitespace().filter(is_network).map(str::to_owned).collect();
+        Ok(Identity { files: files.collect::<io::Result<_>>()?, arguments })
+    }
+
+    /// For a system that has started without the guard. Gives the file's path.
+    pub(super) fn write_config(&self) -> io::Result<&'static Path> {
+        let path = Path::new("/run/ha-agent-spare.toml");
+        let (_, config) =
+            self.files.iter().find(|(file, _)| file == CONFIG).ok_or(io::ErrorKind::NotFound)?;
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        file.write_all(config.as_bytes()).map(|()| path)
+    }
+
+    /// Into this RAM disk.
+    pub(super) fn install(&self) -> io::Result<()> {
+        self.files.iter().try_for_each(|(file, content)| put(file, content))
+    }
+}
+
+/// The files in this RAM disk that name the spare's network cards.
+pub(super) fn links() -> impl Iterator<Item = PathBuf> {
+    let is_ours =
+        |link: &PathBuf| link.file_name().is_some_and(|it| it.to_string_lossy().starts_with(LINK_PREFIX));
+    entries(LINKS).into_iter().filter(is_ours)
+}
+
+fn is_network(word: &&str) -> bool {
+    ["ip=", "BOOTIF=", "ifname="].iter().any(|key| word.starts_with(key))
+}
 
 pub(crate) struct Spare {
     config: PathBuf,
@@ -82,7 +136,6 @@ impl Spare {
 
 /// The system's command line, with this machine's addresses and console.
 fn arguments(system: &str, standby: &str) -> String {
-    let is_network = |word: &&str| ["ip=", "BOOTIF=", "ifname="].iter().any(|key| word.starts_with(key));
     let is_loaders =
         |word: &&str| ["BOOT_IMAGE=", "initrd=", "ha.disk="].iter().any(|key| word.starts_with(key));
     let is_console = |word: &&str| word.starts_with("console=");

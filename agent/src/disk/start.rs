@@ -2,7 +2,8 @@
 
 use super::layout::{Disk, Layout};
 use super::settings::{self, DiskConfig};
-use super::{Log, entries, failed, iscsi, put, run, spare, text};
+use super::spare::Identity;
+use super::{Log, failed, iscsi, put, run, spare, text};
 use crate::config::Config;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
@@ -19,14 +20,18 @@ const CONFIG: &str = "/etc/ha-agent/disk.toml";
 pub(super) const PID_FILE: &str = "/run/ha-agent/guard.pid";
 /// The system's root directory, once it has started.
 pub(super) const SYSTEM: &str = "/proc/1/root";
+/// Where the guard leaves files for the system.
+const SHARED: &str = "/run/ha-agent";
 const HOME: &str = "/run/ha-agent/root";
-pub(super) const PROGRAMS: [&str; 2] = ["iscsid", "iscsiadm"];
+pub(super) const PROGRAMS: [&str; 3] = ["iscsid", "iscsiadm", "partx"];
 const SEARCHED: [&str; 4] = ["/usr/sbin", "/sbin", "/usr/bin", "/bin"];
 /// The guard does their work. open-iscsi's would also end its session at shutdown.
 const REPLACED: [&str; 4] = ["ha-agent.service", "iscsid.service", "iscsid.socket", "open-iscsi.service"];
+/// ifupdown takes the network cards down at shutdown, while writes still wait for the volume.
+const NEVER_STOPPED: [&str; 2] = ["networking.service", "ifup@.service"];
 /// What the guard prints when the disk may be mounted.
 pub(super) const READY: &str = "ready";
-/// For the driver to find the disk, at a start without the guard.
+/// For the driver to find the disk.
 const DISK_WAIT: Duration = Duration::from_secs(60);
 /// From linux/prctl.h.
 const PR_SET_IO_FLUSHER: nix::libc::c_int = 57;
@@ -40,6 +45,7 @@ pub fn start() -> io::Result<()> {
         start_unguarded();
         return Ok(());
     }
+    identify()?;
     let mut guard = Command::new(std::env::current_exe()?);
     guard.arg0("@ha-agent").args(["disk", "guard"]).env("PATH", SEARCHED.join(":")).process_group(0);
     guard.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(std::fs::File::create("/dev/kmsg")?);
@@ -47,11 +53,48 @@ pub fn start() -> io::Result<()> {
         let mut child = guard.spawn().map_err(failed("start the guard"))?;
         let line = child.stdout.take().and_then(|out| BufReader::new(out).lines().next()).transpose()?;
         if line.as_deref() == Some(READY) {
+            start_arrays();
             return Ok(());
         }
         child.wait()?;
         std::thread::sleep(Duration::from_secs(5));
     }
+}
+
+/// A spare has one member of each RAID 1, and would wait in vain for the other.
+fn start_arrays() {
+    if Path::new(spare::CONFIG).exists()
+        && let Some(mdadm) = program("mdadm")
+        && let Err(error) = run(Command::new("udevadm").arg("settle"))
+            .and_then(|_| run(Command::new(mdadm).args(["--incremental", "--run", "--scan"])))
+    {
+        Log::default().say(error);
+    }
+}
+
+fn wait_for_disk() {
+    let began = Instant::now();
+    while Disk::labelled().next().is_none() && began.elapsed() < DISK_WAIT {
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+/// If the firmware of a former spare has started this RAM disk, gives it the spare's configuration. Returns the arguments that
+/// replace those of the kernel for the network.
+///
+/// # Errors
+/// A disk or the configuration cannot be read.
+pub fn identify() -> io::Result<Option<Vec<String>>> {
+    if std::fs::exists(spare::CONFIG)? {
+        return Ok(None);
+    }
+    wait_for_disk();
+    let (config, _) = settings::read(Path::new(CONFIG))?;
+    let newest = Disk::labelled()
+        .max_by_key(|(_, label)| (label.node == config.node, label.placed.as_ref().map(|(_, epoch)| *epoch)));
+    let setup = newest.map(|(disk, _)| disk.setup()).transpose()?.flatten();
+    let Some(identity) = setup.and_then(|setup| setup.identity) else { return Ok(None) };
+    identity.install().map(|()| Some(identity.arguments))
 }
 
 /// Whether the kernel's command line has this word.
@@ -62,11 +105,9 @@ pub(super) fn has_argument(argument: &str) -> io::Result<bool> {
 /// The disk is marked before anything is mounted: `single` and `emergency` never reach the unit that tells the leader. This is the
 /// emergency exit, so no failure closes it.
 fn start_unguarded() {
-    let (mut log, began) = (Log::default(), Instant::now());
+    let mut log = Log::default();
     log.say("ha.disk=off: starting from the local disk without asking the members");
-    while Disk::labelled().next().is_none() && began.elapsed() < DISK_WAIT {
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    wait_for_disk();
     if let Err(error) = Disk::void_copies() {
         log.say(format_args!("{error}; run `ha-agent disk void-copy` before the next start"));
     }
@@ -78,6 +119,8 @@ pub struct Settled {
     pub(super) disk: DiskConfig,
     /// The disk's layout, if a standby image has started this kernel.
     pub(super) inherited: Option<Layout>,
+    /// If this node came to the instance as a spare.
+    pub(super) identity: Option<Identity>,
 }
 
 /// Moves this process out of the RAM disk. Call it before there are threads.
@@ -93,15 +136,21 @@ pub fn settle() -> io::Result<Settled> {
 fn settle_quietly() -> io::Result<Settled> {
     let (mut config, mut disk) = settings::read(Path::new(CONFIG))?;
     let mut probe = config.write_probe.take();
-    let mut inherited = None;
-    if std::fs::exists(spare::CONFIG)? {
+    let identity = std::fs::exists(spare::CONFIG)?.then(Identity::read).transpose()?;
+    if identity.is_some() {
+        let expendable = std::mem::take(&mut disk.expendable);
         (config, disk) = settings::read(Path::new(spare::CONFIG))?;
-        inherited = Some(serde_json::from_str(&text(spare::LAYOUT)?)?);
+        disk.expendable = expendable;
     }
+    let inherited = std::fs::exists(spare::LAYOUT)?.then(|| text(spare::LAYOUT)).transpose()?;
+    let inherited = inherited.map(|text| serde_json::from_str(&text)).transpose()?;
     probe.iter_mut().for_each(|probe| probe.file = below(SYSTEM, &probe.file));
     config.write_probe = probe;
     let modules = ["dm_raid", "raid1", "dm_multipath", "dm_round_robin"];
     run(Command::new("modprobe").arg("-a").args(modules).args(iscsi::MODULES))?;
+    if let Err(error) = run(Command::new("modprobe").arg("dm_zero")) {
+        Log::default().say(format_args!("warning: {error}; repeat `ha-agent disk enable`"));
+    }
     tell_the_system()?;
     // systemd ends whatever is left in the control group of the unit that ran the hook.
     let group = "/sys/fs/cgroup/cgroup.procs";
@@ -114,7 +163,7 @@ fn settle_quietly() -> io::Result<Settled> {
     }
     move_out().map_err(failed("move the guard out of the RAM disk"))?;
     mlockall(MlockAllFlags::MCL_CURRENT | MlockAllFlags::MCL_FUTURE)?;
-    Ok(Settled { config, disk, inherited })
+    Ok(Settled { config, disk, inherited, identity })
 }
 
 /// When this process needs memory, the kernel no longer writes pages out to get it: that would wait for the mirror, which waits for
@@ -138,18 +187,19 @@ pub(super) fn program(name: &str) -> Option<PathBuf> {
 /// `/run` is handed over to the system.
 fn tell_the_system() -> io::Result<()> {
     put(PID_FILE, std::process::id().to_string())?;
-    for unit in REPLACED {
+    // Not /run/systemd/system: while that exists, LVM's rules leave activation to a systemd that may not run yet.
+    let drop_in = |unit: &str, text: &str| {
+        put(format!("/run/systemd/system.control/{unit}.d/ha-agent-disk.conf"), text)
+    };
+    REPLACED
+        .iter()
+        .try_for_each(|unit| drop_in(unit, &format!("[Unit]\nConditionPathExists=!{PID_FILE}\n")))?;
+    NEVER_STOPPED.iter().try_for_each(|unit| drop_in(unit, "[Service]\nExecStop=\n"))?;
+    for link in spare::links() {
         put(
-            format!("/run/systemd/system/{unit}.d/ha-agent-disk.conf"),
-            format!("[Unit]\nConditionPathExists=!{PID_FILE}\n"),
+            Path::new("/run/systemd/network").join(link.file_name().unwrap_or_default()),
+            text(&link)? + "\n",
         )?;
-    }
-    for link in entries(spare::LINKS) {
-        if let Some(name) =
-            link.file_name().and_then(|it| it.to_str()).filter(|it| it.starts_with(spare::LINK_PREFIX))
-        {
-            put(format!("/run/systemd/network/{name}"), text(&link)? + "\n")?;
-        }
     }
     Ok(())
 }
@@ -163,7 +213,8 @@ fn move_out() -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)?;
     fresh("ramfs", Path::new(HOME))?;
-    for name in PROGRAMS {
+    // The guard can do without partx (`view.rs`).
+    for name in PROGRAMS.into_iter().filter(|name| *name != "partx" || program(name).is_some()) {
         let program = program(name).ok_or_else(|| io::Error::other(format!("{name} is missing")))?;
         // What ldd(1) does.
         let libraries = run(Command::new(&program).env("LD_TRACE_LOADED_OBJECTS", "1"))?;
@@ -184,6 +235,9 @@ fn move_out() -> io::Result<()> {
         fresh(kind, &Path::new(HOME).join(at))?;
     }
     std::fs::create_dir_all(Path::new(HOME).join("etc/ha-agent"))?;
+    let shared = below(HOME, Path::new(SHARED));
+    std::fs::create_dir_all(&shared)?;
+    mount(Some(SHARED), &shared, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
     std::os::unix::fs::chroot(HOME)?;
     std::env::set_current_dir("/")
 }

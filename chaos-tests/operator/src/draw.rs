@@ -249,6 +249,9 @@ impl<'a> Drawer<'a> {
             Kind::OfferDisk => {
                 Command::OfferDisk { node: self.node(is_fenced)?, to: [192, 0, 2, 9].into(), reason }
             }
+            Kind::VerifyDisk => {
+                Command::VerifyDisk { instance: self.instance(|_| true)?, repair: false, reason }
+            }
             Kind::Disk => {
                 let node = self.node(is_active)?;
                 let (epoch, version) = match state.disk_answer(&node) {
@@ -258,7 +261,14 @@ impl<'a> Drawer<'a> {
                 let mirror = self.dice.pick([Mirror::Ready, Mirror::InSync, Mirror::Stalled])?;
                 Command::Disk {
                     node,
-                    report: DiskReport { epoch, version, size: Bytes(1 << 30), mirror, trouble: None },
+                    report: DiskReport {
+                        epoch,
+                        version,
+                        size: Bytes(1 << 30),
+                        mirror,
+                        trouble: None,
+                        checks: None,
+                    },
                 }
             }
             Kind::Drill => Command::Drill { node: self.node(is_free)?, reason },

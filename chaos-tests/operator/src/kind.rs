@@ -22,7 +22,7 @@ kinds! {
     Note 1, Describe 10, Piece 1, SetPolicy 2, DeletePolicy 1, DeleteNode 1, DeleteInstance 2, DeleteProvider 1, Forced 1,
     Arm 8, Disarm 2, Cordon 1, Uncordon 8, BeginMaintenance 3, EndMaintenance 8, Pause 1, Stop 4, Start 8, Rename 2,
     ConfirmStep 3, Abort 2, Evacuate 3, Drain 3, Move 3, Fence 3, ConfirmOff 3, Cancel 2, Approve 3, Release 12,
-    PowerOn 2, PowerOff 2, ShutDown 1, Interrupt 1, Backup 3, Restore 3, OfferDisk 1, Disk 1, Drill 2, Withdraw 3,
+    PowerOn 2, PowerOff 2, ShutDown 1, Interrupt 1, Backup 3, Restore 3, OfferDisk 1, VerifyDisk 1, Disk 1, Drill 2, Withdraw 3,
     Webhook 1, Distrust 1, Adopt 1, Retire 1, Access 1,
 }
 
@@ -66,6 +66,7 @@ impl Kind {
             Command::Backup { .. } => Kind::Backup,
             Command::Restore { .. } => Kind::Restore,
             Command::OfferDisk { .. } => Kind::OfferDisk,
+            Command::VerifyDisk { .. } => Kind::VerifyDisk,
             Command::Disk { .. } => Kind::Disk,
             Command::Drill { .. } => Kind::Drill,
             Command::Withdraw { .. } => Kind::Withdraw,
@@ -111,6 +112,6 @@ impl Kind {
 
     /// No site of the operator has a local disk, so these are always refused. The simulator's mode `disks` has them.
     pub(crate) fn needs_local_disk(self) -> bool {
-        matches!(self, Kind::OfferDisk | Kind::Disk)
+        matches!(self, Kind::OfferDisk | Kind::VerifyDisk | Kind::Disk)
     }
 }

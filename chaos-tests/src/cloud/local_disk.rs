@@ -96,9 +96,14 @@ async fn report(
     is_so: impl Fn(&DiskOrders) -> bool,
 ) -> Result<(), DemoError> {
     let tell = move |leader: &mut Leader| match leader.ask(None)? {
-        DiskAnswer::Runs(DiskOrders { epoch, version, .. }) => {
-            leader.ask(Some(&DiskReport { epoch, version, size: Bytes(400 << 20), mirror, trouble: None }))
-        }
+        DiskAnswer::Runs(DiskOrders { epoch, version, .. }) => leader.ask(Some(&DiskReport {
+            epoch,
+            version,
+            size: Bytes(400 << 20),
+            mirror,
+            trouble: None,
+            checks: None,
+        })),
         other @ (DiskAnswer::Waits(_) | DiskAnswer::Halts(_) | DiskAnswer::Offers(_)) => Ok(other),
     };
     let look = async || {

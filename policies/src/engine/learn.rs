@@ -130,6 +130,7 @@ impl Engine {
             Command::Disk { .. }
             | Command::Restore { .. }
             | Command::OfferDisk { .. }
+            | Command::VerifyDisk { .. }
             | Command::ByHand { .. }
             | Command::Note { .. }
             | Command::Piece { last: false, .. }

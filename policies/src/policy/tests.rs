@@ -26,7 +26,11 @@ fn the_list_of_keys_is_the_document() {
     policy.acting.outside = Some(Mode::Shadow);
     policy.backups.kept = 3;
     policy.backups.every = Some(a_week());
-    policy.disks = LocalDisks { loss_max: Some(Millis(0)), provider: Some("san".parse().unwrap()) };
+    policy.disks = LocalDisks {
+        loss_max: Some(Millis(0)),
+        provider: Some("san".parse().unwrap()),
+        verify_windows: vec!["Sun 02:00-04:00".parse().unwrap()],
+    };
     let time = Some(a_week());
     policy.services = Services {
         restarts_max: Some(1),

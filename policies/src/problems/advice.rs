@@ -180,7 +180,7 @@ impl Context<'_> {
             (record.evacuate.is_none() && (has_failed || is_fenced)).then_some(advice)
         };
         let approve = |condition: String| {
-            let is_asked = matches!(home.withheld, Some(Waiting::DiskBehind { .. }))
+            let is_asked = home.withheld.as_ref().is_some_and(Waiting::is_data_loss)
                 && self.state.rollback(record).is_err();
             let advice = Advice::when(condition, Remedy::Approve(name.clone()));
             (has_failed || home.has_failed_service() || is_asked).then_some(advice)
@@ -191,7 +191,7 @@ impl Context<'_> {
             self.advice_for_blocked(record, meanwhile)
         } else if let Waiting::Approval { .. } = why {
             approve(format!("to move it (this may cut the power of {node})"))
-        } else if let Waiting::DiskBehind { .. } = why {
+        } else if why.is_data_loss() {
             approve(format!("only if {node} cannot be repaired (this cuts its power and loses those writes)"))
         } else if let Waiting::NotSeenRunning { .. } = why {
             evacuate(format!("only if {name} runs nowhere else and {node} is dead"))
@@ -234,6 +234,9 @@ impl Context<'_> {
             Waiting::NotSeenRunning { node } => format!("start it on {node}, or correct its `node`"),
             Waiting::NoDiskCopy { is_begun: false } => {
                 format!("on {home}, run `ha-agent disk enable` and restart the node")
+            }
+            Waiting::UnprotectedMounts { .. } => {
+                format!("on {home}, run `ha-agent disk enable --dry-run`; it says what to correct")
             }
             Waiting::HeldElsewhere { node, .. } => holder_journal(node),
             Waiting::Shadow { .. } => format!("change the mode; see hactl policy get {}", record.policy),

@@ -5,6 +5,7 @@ use super::{Advice, Code, Context, Impact, Problem, Remedy, Severity, Subject};
 use crate::plan::Verdict;
 use crate::service_health::{Condition, ServiceHealth};
 use crate::state::{ClusterState, InstanceRecord, NodeRecord, NodeState, Order};
+use crate::verification::Verified;
 use crate::waiting::Waiting;
 use std::collections::BTreeSet;
 use vocabulary::InstanceId;
@@ -205,9 +206,19 @@ fn disk_copy(record: &InstanceRecord, home: &NodeRecord) -> Option<Problem> {
         let why = last.trouble().filter(|_| record.instance.disk.is_none() && last.at >= copy.since)?;
         Some(format!("cannot {}: {why}", last.action))
     };
-    let text = format!("its local disk: {}", copy.trouble.clone().or_else(unmade)?);
-    let next = Advice::manual(format!("hactl instance show {}", record.instance.name));
-    Some(about(record, Code::DiskCopyFault, Severity::Warning, text).next(next))
+    let name = &record.instance.name;
+    let (why, next) = match copy.trouble.clone().or_else(unmade) {
+        Some(why) => (why, format!("hactl instance show {name}")),
+        None => match copy.verified.filter(|it| !it.is_identical())? {
+            it @ Verified { differing: None, .. } => (
+                it.to_string(),
+                format!("on {}, upgrade ha-agent, run `ha-agent disk enable` and restart", record.node),
+            ),
+            it => (it.to_string(), format!("hactl instance verify-disk {name} --repair --reason TEXT")),
+        },
+    };
+    let text = format!("its local disk: {why}");
+    Some(about(record, Code::DiskCopyFault, Severity::Warning, text).next(Advice::manual(next)))
 }
 
 fn about(record: &InstanceRecord, code: Code, severity: Severity, text: String) -> Problem {

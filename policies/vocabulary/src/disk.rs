@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 /// What a copy's volume has beyond the size of the disk: room for the kernel and RAM disk that a spare starts.
 pub const BOOT_AREA: Bytes = Bytes(512 << 20);
 
+/// Unprotected mount points that a report names.
+pub const MOUNTS_REPORTED_MAX: usize = 8;
+
 /// Where a quarantined node serves its old disk: the port that IANA has assigned to NBD.
 pub const OFFER_PORT: u16 = 10809;
 
@@ -53,6 +56,34 @@ pub struct DiskReport {
     /// What an operator has to mend.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trouble: Option<String>,
+    /// Absent from guards of release 1a15dda, and below cluster level 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checks: Option<DiskChecks>,
+}
+
+/// What the guard has measured of how complete the copy is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskChecks {
+    /// Mount points whose data the mirror lacks; `None` while the system is starting.
+    pub unprotected: Option<Vec<String>>,
+    /// For the [`VerifyOrder`] with this id.
+    pub comparison: Option<(LogIndex, Comparison)>,
+}
+
+/// Have the local disk and its copy compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VerifyOrder {
+    /// The entry that ordered it.
+    pub id: LogIndex,
+    /// First overwrite the copy where it differs.
+    pub repair: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Comparison {
+    Running { percent: u8 },
+    Done { differing: Bytes },
 }
 
 /// What the node that runs an instance is to do with its disk.
@@ -67,6 +98,8 @@ pub struct DiskOrders {
     pub was_whole: bool,
     /// Once it is made.
     pub volume: Option<VolumeId>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify: Option<VerifyOrder>,
 }
 
 /// How a node reaches the volume. The storage is asked each time: Cinder may give every attachment another target and secret.

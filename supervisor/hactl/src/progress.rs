@@ -1,7 +1,7 @@
-//! How far a change of the members has come. The same for other orders is `supervisor::api::progress`.
+//! How far a change of the members, or a comparison of disks, has come. The same for other orders is `supervisor::api::progress`.
 
 use Progress::{Done, Ended, UnderWay};
-use policies::MemberId;
+use policies::{DiskCopy, LogIndex, MemberId};
 use supervisor::api::answers::Status;
 pub(crate) use supervisor::api::progress::{
     Progress, approval, backup, by_hand, drill, evacuation, fence, release,
@@ -9,6 +9,17 @@ pub(crate) use supervisor::api::progress::{
 
 /// Entries that a new member may still lack when it counts as caught up: what a busy cluster writes between two looks.
 pub(crate) const BEHIND_MAX: u64 = 16;
+
+/// Of `instance verify-disk`.
+pub(crate) fn verification(order: LogIndex, name: &str, copy: Option<&DiskCopy>) -> Progress {
+    let running = copy.and_then(|copy| copy.verifying).filter(|it| it.order.id == order);
+    match (running, copy.and_then(|copy| copy.verified).filter(|it| it.id >= order)) {
+        (Some(running), _) => UnderWay(vec![running.to_string()]),
+        (None, Some(result)) if result.is_identical() => Done(vec![result.to_string()]),
+        (None, Some(result)) => Ended(vec![], format!("{result}; `hactl status` says what to do")),
+        (None, None) => Ended(vec![], format!("{name} has moved or lost its copy meanwhile")),
+    }
+}
 
 /// Of `member add`.
 pub(crate) fn joined(id: MemberId, as_learner: bool, status: &Status) -> Progress {

@@ -402,6 +402,11 @@ impl Session {
                 let order = self.commit(&path, &Reason { reason }).await?;
                 self.wait_for_backup(wait.wait, order, &name).await
             }
+            InstanceVerb::VerifyDisk { name, repair, reason, wait } => {
+                let path = format!("/v1/instances/{}/verify-disk", segment(&name));
+                let order = self.commit(&path, &supervisor::api::VerifyDisk { repair, reason }).await?;
+                self.wait_for_verification(wait.wait, order, &name).await
+            }
             InstanceVerb::Restore { name, backup, in_place, reason, yes, wait } => {
                 self.confirm_name(
                     &name,

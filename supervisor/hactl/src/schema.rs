@@ -74,6 +74,7 @@ const VERBS: &[(&str, Prints)] = &[
     ("instance show", Answer("get", "/v1/instances/{name}")),
     ("instance shutdown", Answer("post", "/v1/instances/{name}/shutdown")),
     ("instance start", Answer("post", "/v1/instances/{name}/start")),
+    ("instance verify-disk", Answer("post", "/v1/instances/{name}/verify-disk")),
     ("man", Text("nothing; it writes files")),
     ("member add", Answer("post", "/v1/members")),
     ("member list", Answer("get", "/v1/members")),

@@ -203,6 +203,20 @@ impl Session {
         self.wait(limit, LOOK_AGAIN, look).await
     }
 
+    pub(crate) async fn wait_for_verification(
+        &self,
+        limit: Option<Duration>,
+        order: LogIndex,
+        name: &str,
+    ) -> Done {
+        let path = format!("/v1/instances/{}", segment(name));
+        let look = async || {
+            let InstanceDetail { record, .. } = self.client.get(&path).await?;
+            Ok(progress::verification(order, name, record.copy.as_deref()))
+        };
+        self.wait(limit, LOOK_AGAIN, look).await
+    }
+
     pub(crate) async fn wait_for_member(&self, limit: Option<Duration>, id: MemberId, learner: bool) -> Done {
         let look = async || Ok(progress::joined(id, learner, &self.leaders_status().await?));
         self.wait(limit, LOOK_AT_MEMBERS_AGAIN, look).await

@@ -327,6 +327,29 @@ pub(super) async fn backup(Path(name): Path<String>, order: Order) -> Result<Jso
     order.propose(|reason| Command::Backup { instance, reason }).await
 }
 
+/// A request to compare a local disk with its copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct VerifyDisk {
+    /// First overwrite the copy where it differs from the local disk.
+    #[serde(default)]
+    pub repair: bool,
+    /// Reason, recorded in the event log.
+    pub reason: String,
+}
+
+/// Compares an instance's local disk with its copy, while the instance runs.
+#[utoipa::path(post, path = "/v1/instances/{name}/verify-disk", params(("name" = String, Path)), request_body = VerifyDisk, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
+pub(super) async fn verify_disk(
+    State(state): State<ApiState>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    Body(VerifyDisk { repair, reason }): Body<VerifyDisk>,
+) -> Result<Json<Committed>, Problem> {
+    let (instance, reason) = (parse(&name)?, checked(&reason)?);
+    propose(&state, &caller, Command::VerifyDisk { instance, repair, reason }).await
+}
+
 /// Approves an instance's pending failover.
 #[utoipa::path(post, path = "/v1/instances/{name}/approve", params(("name" = String, Path)), request_body = Reason, responses((status = 200, body = Committed), (status = 409, body = Problem)))]
 pub(super) async fn approve(Path(name): Path<String>, order: Order) -> Result<Json<Committed>, Problem> {

@@ -59,7 +59,7 @@ pub use boot::boot_router;
 pub use certificates::ConsoleHost;
 pub(crate) use certificates::{ConsoleCertificate, Renewed};
 pub(crate) use change::read_json;
-pub use change::{Applying, Confirming, Draining, Limited, Reason, Switch};
+pub use change::{Applying, Confirming, Draining, Limited, Reason, Switch, VerifyDisk};
 pub use console::{HOW as CONSOLE_HOW, Typing};
 pub use diff::KeyChange;
 pub(crate) use documents::WriteLock;
@@ -219,6 +219,7 @@ fn answered_by_leader() -> Router<ApiState> {
         .route("/v1/instances/{name}/evacuate", post(change::evacuate))
         .route("/v1/instances/{name}/move", post(moves::move_instance))
         .route("/v1/instances/{name}/backup", post(change::backup))
+        .route("/v1/instances/{name}/verify-disk", post(change::verify_disk))
         .route("/v1/instances/{name}/restore", post(restore::restore))
         .route("/v1/instances/{name}/approve", post(change::approve))
         .route("/v1/instances/{name}/power", get(instance_power::power_orders))

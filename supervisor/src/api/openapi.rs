@@ -76,6 +76,7 @@ use utoipa::OpenApi;
         change::evacuate,
         super::moves::move_instance,
         change::backup,
+        change::verify_disk,
         super::restore::restore,
         change::delete_node,
         change::delete_instance,

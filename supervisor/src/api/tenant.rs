@@ -77,6 +77,7 @@ const ROUTES: &[(&str, &str, Access)] = &[
     ("POST", "/v1/instances/{name}/move", Closed),
     ("POST", "/v1/instances/{name}/approve", Own),
     ("POST", "/v1/instances/{name}/backup", Own),
+    ("POST", "/v1/instances/{name}/verify-disk", Closed),
     ("POST", "/v1/instances/{name}/restore", Own),
     ("GET", "/v1/instances/{name}/power", Own),
     ("POST", "/v1/instances/{name}/shutdown", Own),
@@ -218,6 +219,7 @@ pub(super) fn may_order(state: &ClusterState, caller: &Caller, order: &Command) 
         | Command::Access(_)
         | Command::Disk { .. }
         | Command::OfferDisk { .. }
+        | Command::VerifyDisk { .. }
         | Command::Retire { .. }
         | Command::Webhook(_)
         | Command::TookOver { .. }
@@ -375,6 +377,7 @@ pub(super) fn without_others(reason: Waiting) -> Waiting {
         | Waiting::Approval { .. }
         | Waiting::NoDiskCopy { .. }
         | Waiting::DiskBehind { .. }
+        | Waiting::UnprotectedMounts { .. }
         | Waiting::NotReady { .. }
         | Waiting::IsolationMissing { .. }
         | Waiting::IsolationUnproven { .. }

@@ -108,6 +108,7 @@ impl Inner {
             size: Bytes(1 << 30),
             mirror,
             trouble: None,
+            checks: None,
         });
         let since = self.now - guard.asked.0;
         let is_urgent = report != guard.asked.1 || matches!(mirror, None | Some(Mirror::Stalled));

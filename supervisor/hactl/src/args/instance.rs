@@ -93,6 +93,24 @@ pub(crate) enum InstanceVerb {
         #[command(flatten)]
         wait: Wait,
     },
+    /// Compare an instance's local disk with its copy, while it runs.
+    ///
+    /// With --wait, exits with 1 if they differ.
+    #[command(
+        after_help = "Example:\n  hactl instance verify-disk web --reason 'after a rescue' --wait=4h\n  hactl instance verify-disk web --repair --reason 'they differed'"
+    )]
+    VerifyDisk {
+        /// Instance name.
+        name: String,
+        /// First overwrite the copy where it differs from the local disk.
+        #[arg(long)]
+        repair: bool,
+        /// Reason, recorded in the event log.
+        #[arg(long)]
+        reason: String,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// Start an instance from a backup. Later writes are lost.
     ///
     /// Fences the instance's node and puts all its volumes, and the copy of its local disk, back to the backup. It starts on a

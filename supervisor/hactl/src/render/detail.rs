@@ -302,6 +302,9 @@ pub(crate) fn instance(detail: &InstanceDetail, screen: &Screen) -> String {
             let place = format!("{} on {} at {}", copy.size, copy.volume.volume, copy.volume.provider);
             [copy.to_string(), place]
                 .into_iter()
+                .chain(copy.verifying.iter().map(ToString::to_string))
+                .chain(copy.verified.iter().map(ToString::to_string))
+                .chain(copy.unprotected.iter().map(|mount| screen.tint(Tone::Bad, &format!("lacks {mount}"))))
                 .chain(copy.trouble.iter().map(|why| screen.tint(Tone::Bad, why)))
         }),
     );

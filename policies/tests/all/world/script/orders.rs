@@ -68,6 +68,7 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
             let in_place = verb != "restore";
             Command::Restore { instance: parse(first)?, backup: parse(&reason)?, in_place, reason }
         }
+        "verify-disk" => Command::VerifyDisk { instance: parse(first)?, repair: reason == "repair", reason },
         "offer-disk" => Command::OfferDisk { node: node()?, to: parse(&reason)?, reason },
         // In the name of the node's guard, which has obeyed the newest orders.
         "guard" => {
@@ -75,9 +76,12 @@ pub(super) fn command(world: &mut World, verb: &str, rest: &[&str]) -> Result<Co
             else {
                 return Err(format!("{first} has no instance"));
             };
-            let mirror = serde_json::from_str(&reason).or_else(|_| serde_json::from_value(reason.into()));
+            // What follows a `+` are its checks.
+            let (mirror, checks) = reason.split_once('+').map_or((&*reason, None), |(a, b)| (a, Some(b)));
+            let checks = checks.map(serde_json::from_str).transpose().map_err(|error| error.to_string())?;
+            let mirror = serde_json::from_str(mirror).or_else(|_| serde_json::from_value(mirror.into()));
             let mirror = mirror.map_err(|error| error.to_string())?;
-            let report = DiskReport { epoch, version, size: Bytes(1 << 30), mirror, trouble: None };
+            let report = DiskReport { epoch, version, size: Bytes(1 << 30), mirror, trouble: None, checks };
             Command::Disk { node: node()?, report }
         }
         "evacuate" => Command::Evacuate { instance: parse(first)?, reason },

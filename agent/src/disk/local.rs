@@ -1,0 +1,139 @@
+//! The local half of the mirror: which disks of this machine hold it.
+
+use super::label::{self, framed, unframed};
+use super::layout::{DATA, DISKS_MAX, Disk, LABEL, Layout, SETUP};
+use super::spare::Identity;
+use serde::{Deserialize, Serialize};
+use std::io;
+
+/// What a system disk records beside its label. Release 1a15dda wrote none.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Setup {
+    pub(super) layout: Layout,
+    /// The WWID of each further disk, and the sectors that the mirror uses of it.
+    further: Vec<(String, u64)>,
+    /// On a former spare.
+    pub(super) identity: Option<Identity>,
+}
+
+impl Disk {
+    pub(super) fn setup(&self) -> io::Result<Option<Setup>> {
+        Ok(unframed(&label::read(&self.node(), SETUP..LABEL)?))
+    }
+}
+
+pub(super) struct LocalHalf {
+    pub(super) system: Disk,
+    /// With the sectors that the mirror uses of each. The system disk holds the rest.
+    pub(super) further: Vec<(Disk, u64)>,
+}
+
+fn by_wwid(wwid: &str) -> Option<Disk> {
+    let mut found = Disk::local().filter(|disk| disk.wwid().as_deref() == Some(wwid));
+    found.next().filter(|_| found.next().is_none())
+}
+
+impl LocalHalf {
+    /// The disks that `setup` names.
+    pub(super) fn find(system: Disk, setup: Option<&Setup>) -> io::Result<LocalHalf> {
+        let find = |(wwid, used): &(String, u64)| {
+            let missing = || io::Error::other(format!("the mirrored disk with the WWID {wwid:?} is missing"));
+            Ok((by_wwid(wwid).ok_or_else(missing)?, *used))
+        };
+        let further = setup.iter().flat_map(|setup| &setup.further).map(find).collect::<io::Result<_>>()?;
+        Ok(LocalHalf { system, further })
+    }
+
+    /// Disks to fill: blank ones, and those that were mirrored together with the system disk `before`.
+    pub(super) fn choose(layout: &Layout, before: Option<&Disk>) -> io::Result<Option<LocalHalf>> {
+        let setup = before.map(Disk::setup).transpose()?.flatten();
+        let further = setup.iter().flat_map(|setup| &setup.further).filter_map(|(wwid, _)| by_wwid(wwid));
+        let used = Vec::from_iter(further.chain(before.cloned()));
+        let is_free =
+            |disk: &Disk| used.contains(disk) || label::is_zero(&disk.node(), 0..DATA).is_ok_and(|is| is);
+        let free = Disk::local().filter(|disk| disk.has_small_sectors() && is_free(disk)).map(|disk| {
+            let has_wwid = disk.wwid().is_some_and(|wwid| by_wwid(&wwid).is_some());
+            Ok(Candidate { sectors: disk.sectors()?, has_wwid, is_labelled: before == Some(&disk), disk })
+        });
+        Ok(assign(layout, free.collect::<io::Result<_>>()?))
+    }
+
+    pub(super) fn record(&self, layout: &Layout, identity: Option<Identity>) -> io::Result<()> {
+        let named = |(disk, used): &(Disk, u64)| {
+            let none = || io::Error::other(format!("{} has no WWID", disk.node().display()));
+            Ok((disk.wwid().ok_or_else(none)?, *used))
+        };
+        let further = self.further.iter().map(named).collect::<io::Result<_>>()?;
+        let setup = Setup { layout: layout.clone(), further, identity };
+        label::write(&self.system.node(), SETUP, &framed(&setup, LABEL - SETUP)?)
+    }
+
+    pub(super) fn disks(&self) -> impl Iterator<Item = &Disk> {
+        [&self.system].into_iter().chain(self.further.iter().map(|(disk, _)| disk))
+    }
+}
+
+#[derive(Clone)]
+struct Candidate {
+    disk: Disk,
+    sectors: u64,
+    has_wwid: bool,
+    is_labelled: bool,
+}
+
+/// One disk for each of the layout's if possible, for only then does the system also start without the guard. Otherwise as many as
+/// add up.
+fn assign(layout: &Layout, mut free: Vec<Candidate>) -> Option<LocalHalf> {
+    // A machine should not get a second label.
+    free.sort_by_key(|it| (!it.is_labelled, it.sectors));
+    let system = free.remove(free.iter().position(|it| it.sectors >= layout.system())?);
+    free.retain(|it| it.has_wwid);
+    free.sort_by_key(|it| it.sectors);
+    let mut left = free.clone();
+    let smallest = |sectors: &u64| {
+        let at = left.iter().position(|it| it.sectors >= *sectors)?;
+        Some((left.remove(at).disk, *sectors))
+    };
+    let further = layout.further.iter().map(smallest).collect::<Option<_>>().or_else(|| {
+        // In whole MiB, so that what follows stays aligned.
+        let usable = |it: &Candidate| it.sectors / DATA * DATA;
+        let (mut missing, mut further) = (layout.sectors.saturating_sub(usable(&system)), vec![]);
+        while missing > 0 {
+            let next = free.pop().filter(|it| usable(it) > 0 && further.len() + 1 < DISKS_MAX)?;
+            let used = usable(&next).min(missing);
+            further.push((next.disk, used));
+            missing -= used;
+        }
+        Some(further)
+    })?;
+    Some(LocalHalf { system: system.disk, further })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Sizes are in MiB, and a disk is named by its size.
+    fn assigned(system: u64, further: &[u64], free: &[u64]) -> Option<String> {
+        let layout = Layout::new(system * DATA, further.iter().map(|it| it * DATA).collect());
+        let candidate = |mib: &u64| Candidate {
+            disk: Disk(mib.to_string().into()),
+            sectors: mib * DATA,
+            has_wwid: true,
+            is_labelled: false,
+        };
+        let half = assign(&layout, free.iter().map(candidate).collect())?;
+        let further = half.further.iter().map(|(disk, used)| format!(" {}:{}", disk.name(), used / DATA));
+        Some(half.system.name() + &further.collect::<String>())
+    }
+
+    #[test]
+    fn a_spare_takes_a_disk_for_each_or_else_any_that_add_up() {
+        assert_eq!(assigned(10, &[], &[30, 9, 20]).unwrap(), "20");
+        assert_eq!(assigned(10, &[50, 5], &[99, 60, 6, 10]).unwrap(), "10 60:50 6:5");
+        assert_eq!(assigned(10, &[50], &[99]).unwrap(), "99");
+        assert_eq!(assigned(10, &[50], &[20, 30, 25]).unwrap(), "20 30:30 25:10");
+        assert_eq!(assigned(10, &[50], &[20, 30]), None);
+        assert_eq!(assigned(10, &[], &[9, 9]), None);
+    }
+}

@@ -1,0 +1,45 @@
+//! Keeps looking for mounts that the mirror does not cover, in a thread of its own: sysfs may hang with a disk.
+
+use super::{Log, stack, view};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use std::{fs, io, thread};
+use vocabulary::MOUNTS_REPORTED_MAX;
+
+const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// A system that has just started has not mounted everything yet, so finding nothing does not count for so long.
+const START_GRACE: Duration = Duration::from_secs(60);
+/// Of a mount point in a report, which must fit into one message.
+const CHARACTERS_MAX: usize = 100;
+
+#[derive(Default)]
+pub(super) struct MountWatcher(Arc<Mutex<Option<Vec<String>>>>);
+
+impl MountWatcher {
+    /// `None` while that is not known.
+    pub(super) fn unprotected(&self) -> Option<Vec<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn start(&self, expendable: Vec<PathBuf>) -> io::Result<()> {
+        let (found, began, mut log) = (Arc::clone(&self.0), Instant::now(), Log::default());
+        let watch = move || {
+            loop {
+                thread::sleep(LOOK_EVERY);
+                let points = look(&expendable)
+                    .map_err(|error| log.say(format_args!("cannot read the mounts: {error}")));
+                *found.lock().unwrap_or_else(PoisonError::into_inner) =
+                    points.ok().filter(|points| !points.is_empty() || began.elapsed() >= START_GRACE);
+            }
+        };
+        thread::Builder::new().name("mounts".into()).spawn(watch).map(drop)
+    }
+}
+
+fn look(expendable: &[PathBuf]) -> io::Result<Vec<String>> {
+    let mounts = stack::mounts(Path::new("/"), &String::from_utf8_lossy(&fs::read("/proc/1/mountinfo")?));
+    let unprotected =
+        stack::unprotected(&mounts, &view::is_mirrored, expendable).into_iter().take(MOUNTS_REPORTED_MAX);
+    Ok(unprotected.map(|it| it.point.to_string_lossy().chars().take(CHARACTERS_MAX).collect()).collect())
+}

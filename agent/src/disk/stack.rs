@@ -1,0 +1,80 @@
+//! Follows a mount down through LVM, LUKS and software RAID to the local disks that hold its data.
+
+use super::layout::Disk;
+use super::{entries, text};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+pub(super) struct Mount {
+    pub(super) point: PathBuf,
+    kind: String,
+    /// Its block device's directory in sysfs.
+    pub(super) device: Option<PathBuf>,
+}
+
+impl Mount {
+    /// Such a file system finds its devices by itself, and sysfs does not lead to them.
+    pub(super) fn is_pooled(&self) -> bool {
+        ["btrfs", "zfs", "bcachefs"].contains(&self.kind.as_str())
+    }
+}
+
+/// A path as fstab(5) and mountinfo write it.
+pub(super) fn unescaped(path: &str) -> PathBuf {
+    let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
+    escapes.into_iter().fold(path.to_owned(), |path, (escape, plain)| path.replace(escape, plain)).into()
+}
+
+/// `mountinfo`: as in proc_pid_mountinfo(5). `root` has the sysfs.
+pub(super) fn mounts(root: &Path, mountinfo: &str) -> Vec<Mount> {
+    let mount = |line: &str| {
+        let mut words = line.split(' ');
+        let (id, point) = (words.nth(2)?, unescaped(words.nth(1)?));
+        let kind = words.skip_while(|word| *word != "-").nth(1)?.to_owned();
+        Some(Mount { point, kind, device: root.join("sys/dev/block").join(id).canonicalize().ok() })
+    };
+    mountinfo.lines().filter_map(mount).collect()
+}
+
+/// The local disks that a spare would need for `device`, beyond the devices that it `has`.
+pub(super) fn lacking(device: &Path, has: &dyn Fn(&Path) -> bool) -> BTreeSet<Disk> {
+    if has(device) {
+        return BTreeSet::new();
+    }
+    if let Some(disk) = device.parent().filter(|_| device.join("partition").exists()) {
+        return lacking(disk, has);
+    }
+    let below = Vec::from_iter(entries(device.join("slaves")).iter().filter_map(|it| it.canonicalize().ok()));
+    // A RAID 1 acknowledges only what all of its working members have, so one of them is enough.
+    let is_complete = |member: &&PathBuf| {
+        let state = text(device.join(format!("md/dev-{}/state", Disk(member.to_path_buf()).name())));
+        // A write-mostly member may lag behind (`--write-behind` in mdadm(8)).
+        let may_lag = text(device.join("md/bitmap/backlog")).is_ok_and(|writes| writes != "0");
+        state.is_ok_and(|state| state.contains("in_sync") && !(may_lag && state.contains("write_mostly")))
+    };
+    let is_raid1 = text(device.join("md/level")).is_ok_and(|level| level == "raid1");
+    let complete = below.iter().filter(|_| is_raid1).filter(is_complete);
+    complete.map(|member| lacking(member, has)).min_by_key(BTreeSet::len).unwrap_or_else(|| {
+        let own = Some(Disk(device.to_owned())).filter(Disk::is_local);
+        below.iter().flat_map(|it| lacking(it, has)).chain(own).collect()
+    })
+}
+
+pub(super) fn is_expendable(point: &Path, expendable: &[PathBuf]) -> bool {
+    expendable.iter().any(|it| point.starts_with(it))
+}
+
+/// The mounts whose data a spare would lack. A file system whose first mount is expendable is so in its bind mounts too.
+pub(super) fn unprotected<'a>(
+    mounts: &'a [Mount],
+    has: &dyn Fn(&Path) -> bool,
+    expendable: &[PathBuf],
+) -> Vec<&'a Mount> {
+    let is_given_up = |mount: &Mount| {
+        let first = mounts.iter().find(|it| it.device.is_some() && it.device == mount.device);
+        first.into_iter().chain([mount]).any(|it| is_expendable(&it.point, expendable))
+    };
+    let is_lacking =
+        |mount: &Mount| mount.device.as_ref().map_or(mount.is_pooled(), |it| !lacking(it, has).is_empty());
+    mounts.iter().filter(|it| is_lacking(it) && !is_given_up(it)).collect()
+}

@@ -1,0 +1,37 @@
+//! Hides the halves of the mirror from LVM, mdadm and systemd, by the files that `initrd/hide.rules` tests.
+
+use super::layout::Disk;
+use super::start::program;
+use super::{entries, put, run};
+use std::io;
+use std::process::Command;
+
+const HIDDEN: &str = "/run/ha-agent/hidden";
+/// Until it exists, the RAM disk hides every disk.
+const ASSEMBLED: &str = "/run/ha-agent/assembled";
+
+/// Call it before logging in. `id_path`: as udev names the volume.
+pub(super) fn hide_volume(id_path: &str) -> io::Result<()> {
+    put(format!("{HIDDEN}/path-{}", id_path.replace('/', "_")), "")
+}
+
+/// Its partitions leave the kernel, too: they have the same UUIDs as the mirror's.
+pub(super) fn hide(disk: &Disk) -> io::Result<()> {
+    put(format!("{HIDDEN}/name-{}", disk.name()), "")?;
+    let can_delete = disk.has_partitions() && program("partx").is_some();
+    let deleted = can_delete.then(|| run(Command::new("partx").arg("--delete").arg(disk.node())));
+    // udev may have deleted one meanwhile.
+    deleted.filter(|_| disk.has_partitions()).transpose().map(drop)
+}
+
+/// Lets udev handle the devices that are outside the mirror, such as the second member of a RAID 1.
+pub(super) fn show_the_rest() -> io::Result<()> {
+    put(ASSEMBLED, "")?;
+    for device in entries("/sys/class/block").into_iter().filter(|it| !it.join("dm").exists()) {
+        match std::fs::write(device.join("uevent"), "add") {
+            Err(error) if device.exists() => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ok(())
+}
