@@ -32,6 +32,16 @@ fn new_name(prefix: &str) -> String {
     format!("{prefix}-disk-{}", std::process::id())
 }
 
+/// Cinder's database keeps whole seconds, and of two snapshots with the same time neither counts as the newest.
+fn backdate_snapshots(volume: &VolumeId) {
+    let update = format!(
+        "update snapshots set created_at = created_at - interval 1 minute where volume_id = '{volume}'"
+    );
+    let mut mariadb = std::process::Command::new("mariadb");
+    mariadb.arg("-S").arg(testbed::work().join("run/mysql.sock")).args(["-uroot", "cinder", "-e", &update]);
+    assert!(mariadb.status().unwrap().success());
+}
+
 #[track_caller]
 fn read_back(outcome: Outcome) -> String {
     let Outcome::Done(Seen::ReadBack(reading)) = outcome else { panic!("{outcome:?}") };
@@ -66,6 +76,7 @@ async fn volume_for_a_disk_is_made_once_restored_and_moved() {
         write(number);
         let ((node, provider, volume), name) = (at(), SnapshotName::Backup(BackupId(number.into())));
         read_back(bed.does(Action::Snapshot { node, provider, volume, name, keep: 2 }, &old.uuid).await);
+        backdate_snapshots(&volume);
     }
     write(3);
     let restore = async |backup, token| {
