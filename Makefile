@@ -99,10 +99,10 @@ lab-soak: tools build ## Let a real machine's instance fail over again and again
 lab-inside: tools build ## Three real machines and a spare with the members inside the instances (root): TRIALS="power-cut", default: all
 	@target/release/lab inside $(TRIALS)
 
-lab-disks: tools build ## A real machine with Debian on its own disk (root): TRIALS="hang", default: all; GENERATOR=dracut
-	@target/release/lab disks $(TRIALS) $(if $(GENERATOR),--generator $(GENERATOR))
+lab-disks: tools build ## A real machine with Debian on its own disk (root): TRIALS="hang", default: all; INSTALL=ubuntu|encrypted|rhel|hetzner
+	@target/release/lab disks $(TRIALS) $(if $(INSTALL),--install $(INSTALL)) $(if $(FIRST_AGENT),--first-agent $(FIRST_AGENT))
 
-lab-bench-disks: tools build ## Measure Debian on a local disk beside Debian on a network volume (root; RUNS=10; DISK_MIB=432)
+lab-bench-disks: tools build ## Measure Debian on a local disk beside Debian on a network volume (root; RUNS=10; DISK_MIB=480)
 	@target/release/lab bench-disks --runs $(RUNS) $(if $(DISK_MIB),--disk-mib $(DISK_MIB))
 
 lab-down: ## End the lab that is up

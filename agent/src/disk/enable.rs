@@ -4,6 +4,7 @@ use super::hooks::{self, Generator, UNIT};
 use super::layout::{DATA, Disk, Layout, METADATA, SECTOR};
 use super::local::LocalHalf;
 use super::rules::{Content, Label};
+use super::spare::Identity;
 use super::start::{PID_FILE, PROGRAMS, program};
 use super::survey::{Survey, System};
 use super::talk::Leader;
@@ -14,7 +15,7 @@ use std::io::{self, Write};
 use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use vocabulary::{Bytes, CopyStage, DiskAnswer, DiskReport, Mirror};
+use vocabulary::{Bytes, CopyStage, DiskAnswer, DiskReport, Mirror, NodeId};
 
 fn refusal(why: impl std::fmt::Display) -> io::Error {
     io::Error::other(format!("cannot protect this system: {why}. Nothing was changed"))
@@ -26,7 +27,7 @@ fn refusal(why: impl std::fmt::Display) -> io::Error {
 /// Why this system cannot be protected.
 pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result<()> {
     let (config, disk_config) = settings::read(file)?;
-    settings::self_contained(file)?;
+    let config_text = settings::self_contained(file)?;
     let generator = Generator::find().map_err(refusal)?;
     // The udev rules of dmsetup give the mirror's partitions their names.
     if let Some(missing) = PROGRAMS.into_iter().chain(["dmsetup"]).find(|name| program(name).is_none()) {
@@ -34,10 +35,18 @@ pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result
     }
     let (agent, file) = (plain(std::env::current_exe()?)?, plain(file.canonicalize()?)?);
     let system = System { root: Path::new("/"), ask: &ask, is_guarded: fs::exists(PID_FILE)? };
-    let Survey { disks, warnings } = system.survey(&disk_config).map_err(refusal)?;
+    let Survey { disks, mut warnings } = system.survey(&disk_config).map_err(refusal)?;
     check_network(&config).map_err(refusal)?;
     let files = generator.files(&agent, &file).map_err(refusal)?;
     let is_new = disks.first().map(Disk::label).transpose()?.is_some_and(|label| label.is_none());
+    let spare = disks.first().map(former_spare).transpose()?.flatten().filter(|node| *node != config.node);
+    warnings.extend(spare.iter().map(|node| {
+        format!(
+            "{file} names {}, but this is {node}, which keeps the settings that it had as a spare; to change them, \
+             put its name, key and initiator into that file",
+            config.node
+        )
+    }));
     if let Some(disk) = disks.first().filter(|_| is_new)
         && !label::is_zero(&disk.node(), METADATA..DATA)?
     {
@@ -68,7 +77,7 @@ pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result
                 is_detached: true,
             })?;
         }
-        record(system, further)?;
+        record(system, further, spare.is_none().then_some(&config_text))?;
     }
     files.iter().try_for_each(|(path, content)| hooks::install(path, content))?;
     run(Command::new("systemctl").args(["enable", UNIT]))?;
@@ -79,11 +88,22 @@ pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result
     )
 }
 
+/// The name of this node, if the system came to it from another.
+fn former_spare(system: &Disk) -> io::Result<Option<NodeId>> {
+    let has_identity = system.setup()?.is_some_and(|setup| setup.identity.is_some());
+    Ok(system.label()?.filter(|_| has_identity).map(|label| label.node))
+}
+
 /// A former spare keeps its layout unless a disk joins or leaves: its disks may be larger than those that the system sees.
-fn record(system: &Disk, further: &[Disk]) -> io::Result<()> {
-    let (layout, identity) = system.setup()?.map(|setup| (setup.layout, setup.identity)).unwrap_or_default();
-    if identity.is_some() && layout.further.len() == further.len() {
-        return Ok(());
+/// `own_config` replaces what its standby image gave it.
+fn record(system: &Disk, further: &[Disk], own_config: Option<&str>) -> io::Result<()> {
+    let mut setup = system.setup()?;
+    let identity = setup.as_mut().and_then(|setup| setup.identity.take());
+    let identity = identity.map(|it| own_config.into_iter().fold(it, Identity::with_config));
+    if let Some(mut setup) = setup.filter(|it| identity.is_some() && it.layout.further.len() == further.len())
+    {
+        setup.identity = identity;
+        return system.set_setup(&setup);
     }
     let further =
         further.iter().map(|disk| Ok((disk.clone(), disk.sectors()?))).collect::<io::Result<Vec<_>>>()?;
@@ -130,6 +150,14 @@ pub fn disable(out: &mut impl Write) -> io::Result<()> {
     let files = generator.removable_files().into_iter().map(|(path, _)| path);
     files.filter(|path| path.exists()).try_for_each(fs::remove_file)?;
     generator.regenerate(out)?;
+    for (disk, _) in Disk::labelled() {
+        if let Some(node) = former_spare(&disk)? {
+            writeln!(
+                out,
+                "warning: this system came from another node; see that the agent's configuration has the name and key of {node}"
+            )?;
+        }
+    }
     writeln!(out, "Unset disks.loss_max in the instance's policy, and restart this server, in maintenance.")
 }
 

@@ -24,6 +24,8 @@ mod assembly;
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// A volume that answers nothing for so long counts as lost. Lower: a busy one costs the protection. Higher: writes wait longer.
 const STALL: Duration = Duration::from_secs(2);
+/// The same during a first copy, which starts again after a stall: there is no protection to lose yet, but hours of work.
+const STALL_OF_FIRST_COPY: Duration = Duration::from_secs(10);
 /// Between two reports while the copy is in sync, or not wanted. Each costs the leader a round trip to a quorum.
 const STEADY: Duration = Duration::from_secs(10);
 /// The same while it is behind or being copied.
@@ -269,7 +271,8 @@ impl Guard {
         if waiting == 0 || answered != self.progress.0 {
             self.progress = (answered, Instant::now());
         }
-        let is_lost = volume.is_none() || self.progress.1.elapsed() >= STALL;
+        let stall = if self.content == Content::Own { STALL_OF_FIRST_COPY } else { STALL };
+        let is_lost = volume.is_none() || self.progress.1.elapsed() >= stall;
         // A volume that is only slow delays writes too, for as long as the queue before it is.
         let is_slow = std::mem::replace(&mut self.was_busy, waiting > 0) && waiting > 0;
         excuse(watched, is_lost || is_slow);

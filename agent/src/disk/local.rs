@@ -20,6 +20,10 @@ impl Disk {
     pub(super) fn setup(&self) -> io::Result<Option<Setup>> {
         Ok(unframed(&label::read(&self.node(), SETUP..LABEL)?))
     }
+
+    pub(super) fn set_setup(&self, setup: &Setup) -> io::Result<()> {
+        label::write(&self.node(), SETUP, &framed(setup, LABEL - SETUP)?)
+    }
 }
 
 pub(super) struct LocalHalf {
@@ -64,8 +68,7 @@ impl LocalHalf {
             Ok((disk.wwid().ok_or_else(none)?, *used))
         };
         let further = self.further.iter().map(named).collect::<io::Result<_>>()?;
-        let setup = Setup { layout: layout.clone(), further, identity };
-        label::write(&self.system.node(), SETUP, &framed(&setup, LABEL - SETUP)?)
+        self.system.set_setup(&Setup { layout: layout.clone(), further, identity })
     }
 
     pub(super) fn disks(&self) -> impl Iterator<Item = &Disk> {

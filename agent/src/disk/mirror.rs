@@ -184,10 +184,9 @@ impl Devices {
 
     /// Shows the partition table and boot loader of this disk, or else of the volume. Requests for these never wait for a lost volume.
     pub(super) fn use_head(&mut self, disk: Option<&Disk>) -> io::Result<()> {
-        let volume = self.path.as_ref().map(|(_, errors)| errors.clone());
-        let below = disk.map(Disk::id).transpose()?.or(volume).ok_or(io::ErrorKind::NotFound)?;
-        let source = disk.map(Disk::id).transpose()?.or(self.path.clone().map(|(volume, _)| volume));
-        self.head_source = source.unwrap_or_default();
+        let local = disk.map(Disk::id).transpose()?.map(|id| (id.clone(), id));
+        let (source, below) = local.or_else(|| self.path.clone()).ok_or(io::ErrorKind::NotFound)?;
+        self.head_source = source;
         self.head = set(HEAD, &[Target::linear(METADATA, &below, 0)], UsedBy::Guard)?;
         Ok(())
     }

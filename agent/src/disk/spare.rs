@@ -57,6 +57,15 @@ impl Identity {
         file.write_all(config.as_bytes()).map(|()| path)
     }
 
+    /// With another configuration of the agent.
+    pub(super) fn with_config(mut self, config: &str) -> Identity {
+        self.files
+            .iter_mut()
+            .filter(|(file, _)| file == CONFIG)
+            .for_each(|(_, text)| config.clone_into(text));
+        self
+    }
+
     /// Into this RAM disk.
     pub(super) fn install(&self) -> io::Result<()> {
         self.files.iter().try_for_each(|(file, content)| put(file, content))

@@ -6,6 +6,7 @@
 use anyhow::{Context, Result};
 use chaos_tests::command::{self, say};
 use chaos_tests::demo::{Bmcs, Home};
+use chaos_tests::lab::disks::{self, Install, LocalDisks};
 use chaos_tests::lab::{self, Lab, Namespace, Trial};
 use clap::{Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -65,11 +66,14 @@ enum Verb {
     },
     /// Bring it up with Debian on a local disk, let things go wrong, take it down
     Disks {
-        /// Which trials, in this order; default: all
-        trials: Vec<lab::disks::Trial>,
-        /// What makes its initial RAM disk
-        #[arg(long, default_value = "initramfs-tools")]
-        generator: lab::Generator,
+        /// Which trials, in this order; default: all that suit the install
+        trials: Vec<disks::Trial>,
+        /// How the server is laid out
+        #[arg(long, default_value = "debian")]
+        install: Install,
+        /// Protect the disk with this ha-agent, such as an earlier release's
+        #[arg(long, value_name = "FILE")]
+        first_agent: Option<PathBuf>,
     },
     /// Bring it up with Debian on a local disk and on a network volume, measure both, take it down
     BenchDisks {
@@ -77,7 +81,7 @@ enum Verb {
         #[arg(long, default_value_t = 5)]
         runs: usize,
         /// Size of the local disk
-        #[arg(long, default_value_t = lab::DISK_MIB, value_parser = clap::value_parser!(u64).range(lab::DISK_MIB..=1 << 20))]
+        #[arg(long, default_value_t = Install::Debian.disk_mib(), value_parser = clap::value_parser!(u64).range(Install::Debian.disk_mib()..=1 << 20))]
         disk_mib: u64,
     },
     /// End the lab that is up
@@ -99,21 +103,21 @@ fn run(cli: &Cli) -> Result<()> {
     let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
     runtime.block_on(command::until_stopped(matches!(cli.verb, Verb::Up), async {
         let tell = |what: &str| say(&format!("  {what}"));
-        let disks = lab::LocalDisks {
-            generator: lab::Generator::InitramfsTools,
-            mib: lab::DISK_MIB,
-            with_peer: false,
-        };
-        let protected = async |disks| {
-            let lab = Lab::build_with_disks(&home, disks, &tell).await?;
+        let protected = async |install: Install, with_peer, first_agent| {
+            let disks = LocalDisks { install, mib: install.disk_mib(), with_peer };
+            let lab = Lab::build_with_disks(&home, disks, first_agent, &tell).await?;
             lab.protect(&tell).await.map(|()| lab)
         };
-        let mut lab = match cli.verb {
+        let mut lab = match &cli.verb {
             Verb::Inside { .. } => Lab::build_inside(&home, &tell).await?,
-            Verb::Disks { generator, .. } => protected(lab::LocalDisks { generator, ..disks }).await?,
-            Verb::Soak { disks: true, .. } => protected(disks).await?,
-            Verb::BenchDisks { disk_mib: mib, .. } => {
-                Lab::build_with_disks(&home, lab::LocalDisks { mib, with_peer: true, ..disks }, &tell).await?
+            Verb::Disks { trials, install, first_agent } => {
+                let with_peer = chosen(trials, *install).contains(&disks::Trial::BesideVolume);
+                protected(*install, with_peer, first_agent.as_deref()).await?
+            }
+            Verb::Soak { disks: true, .. } => protected(Install::Debian, false, None).await?,
+            Verb::BenchDisks { disk_mib, .. } => {
+                let disks = LocalDisks { install: Install::Debian, mib: *disk_mib, with_peer: true };
+                Lab::build_with_disks(&home, disks, None, &tell).await?
             }
             Verb::Up
             | Verb::Demo
@@ -130,18 +134,21 @@ fn run(cli: &Cli) -> Result<()> {
                 lab::test(&mut lab, trials, home.dir(), &say).await.map_err(Into::into)
             }
             Verb::Bench { runs } => lab::bench(&lab, *runs, &say).await.map_err(Into::into),
-            Verb::BenchDisks { runs, .. } => lab::bench_disks(&lab, *runs, &say).await.map_err(Into::into),
+            Verb::BenchDisks { runs, .. } => disks::bench(&lab, *runs, &say).await.map_err(Into::into),
             Verb::Soak { failovers, .. } => lab::soak(&mut lab, *failovers, &say).await.map_err(Into::into),
             Verb::Inside { trials } => lab::inside::test(&mut lab, trials, &say).await.map_err(Into::into),
-            Verb::Disks { trials, .. } => {
-                let trials = if trials.is_empty() { lab::disks::Trial::value_variants() } else { trials };
-                lab::disks::test(&mut lab, trials, &say).await.map_err(Into::into)
+            Verb::Disks { trials, install, .. } => {
+                disks::test(&mut lab, chosen(trials, *install), &say).await.map_err(Into::into)
             }
             Verb::Down => Ok(()),
         };
         lab.end().await?;
         done
     }))
+}
+
+fn chosen(trials: &[disks::Trial], install: Install) -> &[disks::Trial] {
+    if trials.is_empty() { disks::Trial::usual(install) } else { trials }
 }
 
 /// Says how to use it, and waits to be stopped.

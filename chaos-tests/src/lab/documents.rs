@@ -3,7 +3,7 @@
 //! What it never does: read or write a file.
 
 use super::guest::Files;
-use super::{INSTANCES, Layout, MACHINES, VLAN_PARK, VLAN_TENANT, at, disks_setup};
+use super::{INSTANCES, Layout, MACHINES, VLAN_PARK, VLAN_TENANT, at, disks};
 use crate::rack::description::MachineDescription;
 use std::fmt::Write;
 
@@ -73,15 +73,16 @@ fn image(name: &str, args: &str) -> String {
 }
 
 /// web-2 where web-1 has a local disk: Debian with its root file system on iSCSI, as open-iscsi's README.Debian describes it.
+/// The last two arguments are for dracut.
 fn debian_image() -> String {
     format!(
         "[provider.images.debian.linux]\nkernel = \"{}\"\ninitrd = [\"{}\"]\n\
          args = \"root=LABEL=root ro {KERNEL_ARGS} {} ip=:::::enp0s1:dhcp iscsi_initiator={{initiator}} iscsi_target_name={} \
          iscsi_target_ip={} iscsi_username={{node}} iscsi_password=secret-of-{{node}} systemd.setenv=node={{node}} \
-         systemd.setenv=epoch={{epoch}} lab.epoch={{epoch}} lab.instance={{instance}} lab.disk=/dev/sda1\"\n",
+         systemd.setenv=epoch={{epoch}} lab.epoch={{epoch}} lab.instance={{instance}} netroot=iscsi rd.auto\"\n",
         Files::url("debian.vmlinuz"),
         Files::url("debian.initrd"),
-        disks_setup::kernel_args(2),
+        disks::setup::kernel_args(2),
         at::target(2),
         at::STORAGE
     )

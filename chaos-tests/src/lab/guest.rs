@@ -139,7 +139,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// The common parts, each machine's own, and `more` by name.
+    /// The common parts, each machine's own, the agent, and `more` by name.
     pub(super) async fn serve(
         guest: &Guest,
         machines: &[MachineDescription],
@@ -165,6 +165,8 @@ impl Files {
             let disk = guest.own_disk(&dir.join(machine.name.as_str()), agent, &files)?;
             add(&format!("{}.cpio", machine.name), disk);
         }
+        let stripped = dir.join("node-1/bin/ha-agent");
+        add("ha-agent", fs::read(&stripped).map_err(system(format!("read {}", stripped.display())))?);
         let address = SocketAddrV4::new(at::STORAGE, at::FILES);
         let listener =
             TcpListener::bind(address).await.map_err(system(format!("serve files at {address}")))?;

@@ -5,7 +5,7 @@
 use super::fabric::{Card, Fabric};
 use super::guest::{self, Files, Guest};
 use super::storage::Storage;
-use super::{Layout, MACHINES, VLAN_TENANT, at, disks_setup};
+use super::{Layout, MACHINES, VLAN_TENANT, at, disks};
 use crate::demo::process::Starter;
 use crate::demo::{DemoError, Home};
 use crate::rack::description::MachineDescription;
@@ -52,17 +52,26 @@ impl Hardware {
     }
 
     /// Places the instances and powers their machines on, as somebody did by hand before there was a supervisor.
+    /// A local disk gets `first_agent` instead of this build's.
     pub(super) async fn start_instances(
         &mut self,
         home: &Home,
         first_script: String,
+        first_agent: Option<&Path>,
     ) -> Result<Files, DemoError> {
-        let (agent, disks) = (home.program("ha-agent"), home.room("disks")?);
-        let install =
-            |it| disks_setup::install(home.dir(), it, &agent, &self.machines, &self.storage.file(2));
+        let (agent, ram_disks) = (home.program("ha-agent"), home.room("disks")?);
+        let install = |it| {
+            disks::setup::install(
+                home.dir(),
+                it,
+                first_agent.unwrap_or(&agent),
+                &self.machines,
+                &self.storage.file(2),
+            )
+        };
         let mut more = self.layout.local_disks.map(install).transpose()?.unwrap_or_default();
         more.push(("start".to_owned(), first_script.into_bytes()));
-        let files = Files::serve(&self.guest, &self.machines, &agent, &disks, more, self.layout).await?;
+        let files = Files::serve(&self.guest, &self.machines, &agent, &ram_disks, more, self.layout).await?;
         self.fabric.serve_dhcp(&self.starter, &self.guest.busybox(), &Files::url("start")).await?;
         for (number, machine) in (1..=self.layout.instances).zip(&self.machines) {
             self.storage.give(number, number).await?;
@@ -89,7 +98,9 @@ fn describe(lab: &Path, dir: &Path, layout: Layout) -> Result<Description, DemoE
         machine.bmc = at::bmc(number);
         machine.initiator = at::initiator(number);
         machine.emulator = guest::emulator(number);
-        machine.emulator.extend(layout.local_disks.iter().flat_map(|_| disks_setup::emulator(lab, number)));
+        machine
+            .emulator
+            .extend(layout.local_disks.iter().flat_map(|it| disks::setup::emulator(lab, it.install, number)));
         machine.serial = Some(at::serial(number));
     }
     // `ipmi_sim` finds the rack by its file.

@@ -60,7 +60,7 @@ impl Lab {
         let mut hardware = Hardware::build(home, INSIDE, tell).await?;
         make_file_systems(home, &hardware)?;
         tell("web-1 to web-3 on node-1 to node-3: they start from the network");
-        let files = hardware.start_instances(home, first_script()).await?;
+        let files = hardware.start_instances(home, first_script(), None).await?;
         for number in 1..=INSIDE.instances {
             insist(home, number, "true").await?;
         }

@@ -6,7 +6,7 @@ use super::fabric::{Card, Fabric};
 use super::guest::Files;
 use super::hardware::Hardware;
 use super::storage::Storage;
-use super::{INSTANCES, Layout, MACHINES, at, disks_setup, documents, ledger};
+use super::{INSTANCES, Layout, MACHINES, at, disks, documents, ledger};
 use crate::demo::cluster::Cluster;
 use crate::demo::ground::Seat;
 use crate::demo::ground::serve_boot;
@@ -56,12 +56,15 @@ impl Lab {
     /// # Errors
     /// [`DemoError`] with what did not come, or did not start.
     pub async fn build(home: &Home, tell: &dyn Fn(&str)) -> Result<Lab, DemoError> {
-        Lab::build_outside(home, OUTSIDE, tell).await
+        let lab = Lab::start_outside(home, OUTSIDE, None, tell).await?;
+        lab.arm().await.map(|()| lab)
     }
 
-    pub(super) async fn build_outside(
+    /// Returns when the instances serve.
+    pub(super) async fn start_outside(
         home: &Home,
         layout: Layout,
+        first_agent: Option<&Path>,
         tell: &dyn Fn(&str),
     ) -> Result<Lab, DemoError> {
         let mut hardware = Hardware::build(home, layout, tell).await?;
@@ -77,14 +80,17 @@ impl Lab {
             None => "web-1 on node-1, web-2 on node-2: they start from the network",
             Some(_) => "web-1 on node-1: Debian is installed on its disk, and starts",
         });
-        let files = hardware.start_instances(home, first_script(&members).await?).await?;
+        let files = hardware.start_instances(home, first_script(&members).await?, first_agent).await?;
         let lab = Lab::of(home, hardware, files, members);
         for number in 1..=layout.instances {
             lab.served(number, |_| true).await?;
         }
-        lab.await_health().await?;
-        lab.members.cluster.hactl(["arm", "--reason", "the lab is up"]).await?;
         Ok(lab)
+    }
+
+    pub(super) async fn arm(&self) -> Result<(), DemoError> {
+        self.await_health().await?;
+        self.members.cluster.hactl(["arm", "--reason", "the lab is up"]).await.map(drop)
     }
 
     pub(super) fn of(home: &Home, hardware: Hardware, files: Files, members: Watched) -> Lab {
@@ -131,9 +137,9 @@ impl Lab {
     /// [`Lab::mend`], and the spares get blank disks.
     pub(super) async fn repair(&self) -> Result<(), DemoError> {
         self.mend().await?;
-        let Some(disks) = self.layout.local_disks else { return Ok(()) };
+        let Some(local) = self.layout.local_disks else { return Ok(()) };
         let (home, _) = self.placed(1).await?;
-        (1..=MACHINES).filter(|it| *it != home).try_for_each(|it| disks_setup::wipe(&self.dir, disks, it))
+        (1..=MACHINES).filter(|it| *it != home).try_for_each(|it| disks::setup::wipe(&self.dir, local, it))
     }
 
     /// Makes everything whole again: cables, BMCs, and nodes that were fenced become spares, all off. As an operator would,

@@ -12,7 +12,7 @@
 //!   inf  10.78.0.0/24  VLAN 3        members .11-.13, machines .101-.104 (eth0), storage and files .1
 //!   ten  10.100.0.0/24 VLAN 100      instances from .11 (eth1), their client .1
 //!
-//! trial, bench, soak, inside, disks*      inside_setup, inside_guide: members in the instances; disks_setup: local disks
+//! trial, bench, soak, inside, disks/      inside_setup, inside_guide: members in the instances
 //!      └─ moving ─┬─ lab, seen ─┬─ hardware: fabric (namespace, Open vSwitch, DHCP), storage (tgtd, ha-storage), rack,
 //!                 │             │            guest (kernel, RAM disks, their server)
 //!                 │             └─ demo::watched                     documents: what `hactl apply` is given (pure)
@@ -22,8 +22,6 @@
 mod bench;
 mod client;
 pub mod disks;
-mod disks_bench;
-mod disks_setup;
 mod documents;
 mod fabric;
 pub mod guest;
@@ -42,8 +40,6 @@ mod storage;
 mod trial;
 
 pub use bench::bench;
-pub use disks_bench::bench_disks;
-pub use disks_setup::{DISK_MIB, Generator, LocalDisks};
 pub use fabric::Namespace;
 pub use lab::Lab;
 pub use soak::soak;
@@ -63,7 +59,7 @@ struct Layout {
     /// Pause between the questions of a client that waits for an answer.
     ask_every: std::time::Duration,
     /// The machines have disks, and web-1 runs from one.
-    local_disks: Option<LocalDisks>,
+    local_disks: Option<disks::LocalDisks>,
 }
 
 /// Machines, and how many of them carry an instance at first if the members are outside.

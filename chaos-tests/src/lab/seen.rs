@@ -54,8 +54,8 @@ impl Lab {
     pub(super) fn ledger(&self, instance: u8) -> Result<Vec<Entry>, DemoError> {
         let bytes = match self.layout.local_disks {
             None => self.storage.read(instance)?,
-            Some(_) if instance == 1 => self.storage.read_copy()?,
-            Some(_) => super::disks_setup::read_ledger(&self.storage.file(instance))?,
+            Some(_) if instance == 1 => self.read_ledger(&self.storage.copy_file()?)?,
+            Some(_) => self.read_ledger(&self.storage.file(instance))?,
         };
         ledger::entries(&bytes)
             .map_err(|why| DemoError::Unexpected(format!("the volume of web-{instance}: {why}")))

@@ -3,7 +3,7 @@
 //! Why it exists: a volume that a real initiator writes to, and that can be taken from it.
 //! What it never does: keep the volumes' contents anywhere but in its directory.
 
-use super::{Layout, MACHINES, at, disks_setup, ledger};
+use super::{Layout, MACHINES, at, ledger};
 use crate::demo::DemoError;
 use crate::demo::error::system;
 use crate::demo::process::{Around, Process, Starter, answer};
@@ -105,14 +105,14 @@ impl Storage {
         read.map(|_| bytes).map_err(system(format!("read {}", file.display())))
     }
 
-    /// The same of the copy of a local disk, which is the only volume that the members have asked for.
-    pub(super) fn read_copy(&self) -> Result<Vec<u8>, DemoError> {
+    /// The copy of a local disk, which is the only volume that the members have asked for.
+    pub(super) fn copy_file(&self) -> Result<PathBuf, DemoError> {
         let files = fs::read_dir(self.dir.join("made")).map_err(system("list the new volumes"))?;
         let copy = files
             .flatten()
             .map(|file| file.path())
             .find(|file| file.extension().is_some_and(|it| it == "img"));
-        disks_setup::read_ledger(&copy.ok_or_else(|| DemoError::Unexpected("no volume was made".to_owned()))?)
+        copy.ok_or_else(|| DemoError::Unexpected("no volume was made".to_owned()))
     }
 
     /// Makes the copy refuse writes, or take them again.

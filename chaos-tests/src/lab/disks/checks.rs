@@ -1,0 +1,197 @@
+//! What a trial with local disks waits for, and how it is judged.
+
+use super::ensure;
+use super::setup::{LocalDisks, disk_file, further_file};
+use crate::demo::DemoError;
+use crate::demo::error::system;
+use crate::demo::wait::Look;
+use crate::lab::fabric::Card;
+use crate::lab::lab::{COUNTS_AFTER_MIN, Lab};
+use crate::lab::ledger::{self, Entry};
+use crate::lab::moving::{Moved, Moving};
+use policies::{CopyStage, DiskCopy, Epoch, InstanceRecord, causes};
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use supervisor::api::answers::InstanceDetail;
+
+/// Before this byte, each half has its own metadata.
+const MIRRORED_FROM: u64 = 1 << 20;
+const BLOCK: usize = 64 << 10;
+
+impl Lab {
+    pub(super) async fn record<T>(
+        &self,
+        what: &str,
+        found: impl Fn(&InstanceRecord) -> Option<T>,
+    ) -> Result<T, DemoError> {
+        let look = async || {
+            Ok(
+                match self.members.cluster.get::<InstanceDetail>("ask for web-1", "/v1/instances/web-1").await
+                {
+                    Ok(InstanceDetail { record, .. }) => {
+                        found(&record).map_or_else(|| Look::NotYet(format!("{:?}", record.copy)), Look::There)
+                    }
+                    Err(error) => Look::NotYet(causes(&error)),
+                },
+            )
+        };
+        self.members.look(what, look).await
+    }
+
+    pub(super) async fn copy(&self, what: &str, is: impl Fn(&DiskCopy) -> bool) -> Result<(), DemoError> {
+        self.record(&format!("the copy to be {what}"), |record| {
+            record.copy.as_deref().is_some_and(&is).then_some(())
+        })
+        .await
+    }
+
+    /// And the local disk is filled.
+    pub(in crate::lab) async fn whole(&self) -> Result<(), DemoError> {
+        // An emulated processor takes minutes for it, so only a standstill counts as late.
+        for step in (10..100).step_by(10) {
+            let is_past =
+                |copy: &DiskCopy| copy.percent.map_or(copy.stage == CopyStage::Whole, |it| it >= step);
+            self.copy(&format!("at {step} %"), is_past).await?;
+        }
+        self.copy("whole", |copy| copy.stage == CopyStage::Whole && copy.percent.is_none()).await
+    }
+
+    pub(super) async fn behind(&self) -> Result<(), DemoError> {
+        self.copy("behind", |copy| copy.stage == CopyStage::Apart && copy.older.is_some()).await
+    }
+
+    /// Waits for this on a console, after its first `seen` bytes.
+    pub(super) async fn says(&self, machine: u8, seen: usize, text: &str) -> Result<(), DemoError> {
+        let look = async || {
+            let is_said = self.console(machine)?.get(seen..).is_some_and(|said| said.contains(text));
+            Ok(if is_said { Look::There(()) } else { Look::NotYet("its console does not say so".to_owned()) })
+        };
+        self.members.look(&format!("node-{machine} to say {text:?}"), look).await
+    }
+
+    pub(super) fn local_ledger(&self, machine: u8) -> Result<Vec<Entry>, DemoError> {
+        ledger::entries(&self.read_ledger(&disk_file(&self.dir, machine))?)
+            .map_err(|why| DemoError::Unexpected(format!("the disk of node-{machine}: {why}")))
+    }
+
+    /// Waits until the instance has counted on for a while, and returns the count.
+    pub(super) async fn counts(&self) -> Result<u64, DemoError> {
+        let enough = self.served(1, |_| true).await?.count + COUNTS_AFTER_MIN;
+        Ok(self.served(1, |served| served.count >= enough).await?.count)
+    }
+
+    /// Once the copy is whole, it and the local disks have the same bytes, and the same counts without a gap.
+    pub(super) async fn both_agree(&self) -> Result<(), DemoError> {
+        self.whole().await?;
+        let (count, (machine, _)) = (self.counts().await?, self.placed(1).await?);
+        let (mut local, mut copy) = (self.local_ledger(machine)?, self.ledger(1)?);
+        // The ledger is a ring, and is written while it is read.
+        let is_settled = |entry: &Entry| (count.saturating_sub(4000)..=count).contains(&entry.count);
+        local.retain(is_settled);
+        copy.retain(is_settled);
+        let wrong = ledger::faults(&local);
+        ensure(wrong.is_empty(), || wrong.join("; "))?;
+        ensure(local == copy && local.last().is_some_and(|last| last.count == count), || {
+            format!(
+                "node-{machine}'s disk has {} counts up to {count}, and the copy {}",
+                local.len(),
+                copy.len()
+            )
+        })?;
+        self.halves_match(machine).await
+    }
+
+    /// The server writes meanwhile, so a block that differs is read again.
+    async fn halves_match(&self, machine: u8) -> Result<(), DemoError> {
+        let LocalDisks { install, mib, .. } = self.local_disks()?;
+        let open = |file: PathBuf| File::open(&file).map_err(system(format!("open {}", file.display())));
+        let (copy, disk) = (open(self.storage.copy_file()?)?, open(disk_file(&self.dir, machine))?);
+        let further = open(further_file(&self.dir, machine))?;
+        let (disk_bytes, further_bytes) = (mib << 20, install.protected_further_mib() << 20);
+        let differs = |at: u64| {
+            let (local, from) = at.checked_sub(disk_bytes).map_or((&disk, at), |from| (&further, from));
+            let (mut ours, mut theirs) = (vec![0; BLOCK], vec![0; BLOCK]);
+            let read =
+                local.read_exact_at(&mut ours, from).and_then(|()| copy.read_exact_at(&mut theirs, at));
+            read.map(|()| ours != theirs).map_err(system("compare the disk with its copy"))
+        };
+        let mut blocks = Vec::from_iter((MIRRORED_FROM..disk_bytes + further_bytes).step_by(BLOCK));
+        let look = async || {
+            for at in std::mem::take(&mut blocks) {
+                blocks.extend(differs(at)?.then_some(at));
+            }
+            Ok(match blocks.first() {
+                None => Look::There(()),
+                Some(at) => Look::NotYet(format!("{} blocks differ, the first at byte {at}", blocks.len())),
+            })
+        };
+        self.members.look(&format!("node-{machine}'s disks to equal the copy"), look).await
+    }
+
+    pub(super) fn local_disks(&self) -> Result<LocalDisks, DemoError> {
+        self.layout.local_disks.ok_or_else(|| DemoError::Unexpected("this lab has no local disks".to_owned()))
+    }
+
+    /// The ledger's part of a disk, of its copy, or of the peer's volume.
+    pub(in crate::lab) fn read_ledger(&self, file: &Path) -> Result<Vec<u8>, DemoError> {
+        let (at, mut bytes) = (self.local_disks()?.install.ledger_at(), vec![]);
+        let read = File::open(file).and_then(|mut disk| {
+            disk.seek(SeekFrom::Start(at))?;
+            disk.take(ledger::VOLUME_BYTES).read_to_end(&mut bytes)
+        });
+        read.map(|_| bytes).map_err(system(format!("read {}", file.display())))
+    }
+
+    /// Fails if there was a failover since.
+    pub(super) async fn stayed(&self, before: &Moving) -> Result<(), DemoError> {
+        let (machine, epoch) = self.placed(1).await?;
+        ensure(epoch == before.epoch, || format!("web-1 was moved to node-{machine}"))
+    }
+
+    /// How many counts of that epoch the old node's disk has and the copy lacks.
+    pub(super) fn lacking(&self, old: u8, epoch: Epoch) -> Result<u64, DemoError> {
+        let newest = |entries: Vec<Entry>| {
+            entries.iter().rev().find(|entry| entry.epoch <= epoch).map_or(0, |entry| entry.count)
+        };
+        Ok(newest(self.local_ledger(old)?).saturating_sub(newest(self.ledger(1)?)))
+    }
+
+    /// How many counts the copy has and this machine's disk lacks.
+    pub(super) fn lacking_locally(&self, machine: u8) -> Result<u64, DemoError> {
+        let newest = |entries: Vec<Entry>| entries.last().map_or(0, |entry| entry.count);
+        Ok(newest(self.ledger(1)?).saturating_sub(newest(self.local_ledger(machine)?)))
+    }
+
+    /// The end of a failover. The copy of a local disk may lack nothing but the one count that was being written.
+    pub(in crate::lab) async fn loses_nothing(&self, moving: Moving) -> Result<Moved, DemoError> {
+        let (epoch, has_disk) = (moving.epoch, self.layout.local_disks.is_some() && moving.instance == 1);
+        let moved = moving.end(self).await?;
+        if !has_disk {
+            return Ok(moved);
+        }
+        let lacking = self.lacking(moved.from, epoch)?;
+        ensure(lacking <= 1, || format!("the copy lacks {lacking} counts of node-{}'s disk", moved.from))?;
+        Ok(moved)
+    }
+
+    /// The end of one that goes back: the count that it goes on from.
+    pub(super) async fn goes_back(&self, moving: &Moving) -> Result<u64, DemoError> {
+        self.served(1, |served| served.epoch > moving.epoch).await?;
+        self.members.calm().await?;
+        let entries = self.ledger(1)?;
+        Ok(entries.iter().rev().find(|entry| entry.epoch <= moving.epoch).map_or(0, |entry| entry.count))
+    }
+}
+
+/// Bytes that a machine has sent on its storage network.
+pub(super) fn sent(machine: u8) -> Result<u64, DemoError> {
+    let counters =
+        std::fs::read_to_string("/proc/thread-self/net/dev").map_err(system("read the ports' counters"))?;
+    let port = format!("{}:", Card::Infra.port(machine));
+    let bytes = counters
+        .lines()
+        .find_map(|line| line.trim().strip_prefix(&port)?.split_whitespace().next()?.parse().ok());
+    bytes.ok_or_else(|| DemoError::Unexpected(format!("there is no port {port}")))
+}
