@@ -14,6 +14,8 @@ use vocabulary::BOOT_AREA;
 
 const SLOT: u64 = BOOT_AREA.0 / SECTOR / 2;
 const HEADER: u64 = 128;
+/// Bytes that are sent at once. The server's writes queue behind them, and count as stalled after two seconds.
+const PIECE: usize = 512 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct BootFiles {
@@ -120,9 +122,11 @@ pub(super) fn save(
     let mut out = File::options().write(true).open(volume)?;
     out.seek(SeekFrom::Start((slot + HEADER) * SECTOR))?;
     for (file, (length, _)) in [kernel, initrd].into_iter().zip(stamps) {
-        copy_exactly(&file, length, &mut out)?;
+        for at in (0..length).step_by(PIECE) {
+            copy_exactly(&file, (length - at).min(PIECE as u64), &mut out)?;
+            out.sync_data()?;
+        }
     }
-    out.sync_data()?;
     if !confirm() {
         return Ok(());
     }
