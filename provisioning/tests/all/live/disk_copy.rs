@@ -74,8 +74,8 @@ async fn volume_for_a_disk_is_made_once_restored_and_moved() {
     let at = || (spare.name.clone(), "cloud".parse().unwrap(), volume.as_str().parse().unwrap());
     for number in [1, 2] {
         write(number);
-        let ((node, provider, volume), name) = (at(), SnapshotName::Backup(BackupId(number.into())));
-        read_back(bed.does(Action::Snapshot { node, provider, volume, name, keep: 2 }, &old.uuid).await);
+        let ((node, provider, id), name) = (at(), SnapshotName::Backup(BackupId(number.into())));
+        read_back(bed.does(Action::Snapshot { node, provider, volume: id, name, keep: 2 }, &old.uuid).await);
         backdate_snapshots(&volume);
     }
     write(3);
