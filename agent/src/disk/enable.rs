@@ -4,7 +4,6 @@ use super::hooks::{self, Generator, UNIT};
 use super::layout::{DATA, Disk, Layout, METADATA, SECTOR};
 use super::local::LocalHalf;
 use super::rules::{Content, Label};
-use super::spare::Identity;
 use super::start::{PID_FILE, PROGRAMS, program};
 use super::survey::{Survey, System};
 use super::talk::Leader;
@@ -98,13 +97,17 @@ fn former_spare(system: &Disk) -> io::Result<Option<NodeId>> {
 /// `own_config` replaces what its standby image gave it.
 fn record(system: &Disk, further: &[Disk], own_config: Option<&str>) -> io::Result<()> {
     let mut setup = system.setup()?;
-    let identity = setup.as_mut().and_then(|setup| setup.identity.take());
-    let identity = identity.map(|it| own_config.into_iter().fold(it, Identity::with_config));
-    if let Some(mut setup) = setup.filter(|it| identity.is_some() && it.layout.further.len() == further.len())
+    if let Some(setup) = &mut setup
+        && let Some(identity) = &mut setup.identity
     {
-        setup.identity = identity;
-        return system.set_setup(&setup);
+        if let Some(config) = own_config {
+            identity.set_config(config);
+        }
+        if setup.layout.further.len() == further.len() {
+            return system.set_setup(setup);
+        }
     }
+    let identity = setup.and_then(|setup| setup.identity);
     let further =
         further.iter().map(|disk| Ok((disk.clone(), disk.sectors()?))).collect::<io::Result<Vec<_>>>()?;
     let layout = Layout::new(system.sectors()?, further.iter().map(|(_, sectors)| *sectors).collect());

@@ -57,13 +57,11 @@ impl Identity {
         file.write_all(config.as_bytes()).map(|()| path)
     }
 
-    /// With another configuration of the agent.
-    pub(super) fn with_config(mut self, config: &str) -> Identity {
-        self.files
-            .iter_mut()
-            .filter(|(file, _)| file == CONFIG)
-            .for_each(|(_, text)| config.clone_into(text));
-        self
+    /// Replaces the agent's configuration.
+    pub(super) fn set_config(&mut self, config: &str) {
+        for (_, text) in self.files.iter_mut().filter(|(file, _)| file == CONFIG) {
+            config.clone_into(text);
+        }
     }
 
     /// Into this RAM disk.

@@ -9,6 +9,7 @@ use crate::lab::fabric::Card;
 use crate::lab::lab::{COUNTS_AFTER_MIN, Lab};
 use crate::lab::ledger::{self, Entry};
 use crate::lab::moving::{Moved, Moving};
+use crate::lab::trial::{go_on, stop};
 use policies::{CopyStage, DiskCopy, Epoch, InstanceRecord, causes};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -142,6 +143,17 @@ impl Lab {
             disk.take(ledger::VOLUME_BYTES).read_to_end(&mut bytes)
         });
         read.map(|_| bytes).map_err(system(format!("read {}", file.display())))
+    }
+
+    /// The storage stands still during `work`, and goes on even if that fails.
+    pub(super) async fn without_storage<T>(
+        &self,
+        work: impl Future<Output = Result<T, DemoError>>,
+    ) -> Result<T, DemoError> {
+        stop(&self.storage.tgtd)?;
+        let done = work.await;
+        go_on(&self.storage.tgtd)?;
+        done
     }
 
     /// Fails if there was a failover since.

@@ -13,7 +13,6 @@ use crate::lab::at;
 use crate::lab::lab::{COUNTS_AFTER_MIN, Lab};
 use crate::lab::moving::Moving;
 use crate::lab::phases::seconds;
-use crate::lab::trial::{go_on, stop};
 use crate::rack::{Fault, MoodChange};
 use nix::sys::signal::Signal;
 use policies::{CopyStage, Epoch, MemberId};
@@ -24,16 +23,13 @@ const SENT_MAX: u64 = 130 << 20;
 pub(super) async fn storage_away(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
     lab.task(1, "change").await?;
     let (began, count) = (now(), lab.served(1, |_| true).await?.count);
-    stop(&lab.storage.tgtd)?;
     let apart = async {
         lab.behind().await?;
         let paused = lab.served(1, |served| served.count > count + 3).await?.at.since(began);
         lab.task(1, "change").await?;
         Ok::<_, DemoError>((paused, sent(before.from)?))
     };
-    let apart = apart.await;
-    go_on(&lab.storage.tgtd)?;
-    let (paused, sent_before) = apart?;
+    let (paused, sent_before) = lab.without_storage(apart).await?;
     lab.whole().await?;
     let sent = sent(before.from)? - sent_before;
     ensure((100 << 20..SENT_MAX).contains(&sent), || format!("catching up sent {} MiB", sent >> 20))?;
@@ -170,15 +166,12 @@ pub(super) async fn thaw(lab: &Lab, moving: Moving) -> Result<String, DemoError>
 }
 
 pub(super) async fn behind(lab: &Lab, moving: &Moving) -> Result<String, DemoError> {
-    stop(&lab.storage.tgtd)?;
     let alone = async {
         lab.behind().await?;
         lab.counts().await?;
         lab.fault(moving.from, Fault::Hang).await
     };
-    let alone = alone.await;
-    go_on(&lab.storage.tgtd)?;
-    alone?;
+    lab.without_storage(alone).await?;
     let look = async || {
         let said = lab.members.cluster.hactl(["explain", "web-1"]).await?;
         Ok(if said.contains("hactl failover approve web-1") { Look::There(()) } else { Look::NotYet(said) })

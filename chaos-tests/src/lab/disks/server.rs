@@ -11,7 +11,6 @@ use crate::lab::at;
 use crate::lab::lab::Lab;
 use crate::lab::moving::Moving;
 use crate::lab::phases::seconds;
-use crate::lab::trial::{go_on, stop};
 use crate::rack::Fault;
 use policies::{Epoch, Millis};
 use std::path::Path;
@@ -22,7 +21,7 @@ const TASK_MAX: Duration = Duration::from_mins(20);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const TASKS: &str = concat!("@", env!("CARGO_MANIFEST_DIR"), "/lab/debian/tasks");
 const POWERED_OFF: &str = "reboot: Power down";
-/// A restart sends the regions that were written last, and a new RAM disk. A new copy would send 432 MiB or more.
+/// A restart sends the regions that were written last, and a new RAM disk. A new copy would send the whole disk.
 const RESTART_SENT_MAX: u64 = 150 << 20;
 
 impl Lab {
@@ -121,15 +120,12 @@ pub(super) async fn upgrade_kernel(lab: &Lab, before: &Moving) -> Result<String,
 pub(super) async fn press_memory(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
     lab.task(1, "start-swapping").await?;
     let began = now();
-    stop(&lab.storage.tgtd)?;
     let alone = async {
         lab.behind().await?;
         let waited = now().since(began);
         lab.counts().await.map(|_| waited)
     };
-    let waited = alone.await;
-    go_on(&lab.storage.tgtd)?;
-    let waited = waited?;
+    let waited = lab.without_storage(alone).await?;
     lab.task(1, "stop-swapping").await?;
     lab.stayed(before).await.map(|()| format!("it had leave after {} s, and counted on", seconds(waited)))
 }
@@ -143,14 +139,11 @@ pub(super) async fn failed_disk(lab: &Lab, before: &Moving) -> Result<String, De
     lab.maintenance(1, "on").await?;
     lab.fault(1, Fault::PowerOff).await?;
     let seen = lab.console(1)?.len();
-    stop(&lab.storage.tgtd)?;
     let waits = async {
         lab.fault(1, Fault::PowerOn).await?;
         lab.says(1, seen, "may have writes that this disk lacks").await
     };
-    let waits = waits.await;
-    go_on(&lab.storage.tgtd)?;
-    waits?;
+    lab.without_storage(waits).await?;
     let first = lab.served(1, |_| true).await?.count;
     ensure(first >= count, || format!("it had counted to {count}, and serves {first}"))?;
     lab.task(1, "has-orders").await?;
