@@ -57,10 +57,19 @@ const COMMON: [(&str, &str); 3] = [
     ("/etc/systemd/system/ha-agent-disk.service", include_str!("../../initrd/ha-agent-disk.service")),
 ];
 
-/// Debian's script of this name takes every network card down; one in /etc replaces it.
-const CLEVIS: &str = "initramfs-tools/scripts/local-bottom/clevis";
-const CLEVIS_REPLACEMENT: &str = "#!/bin/sh\n# Installed by `ha-agent disk enable`: ends Clevis, and leaves the guard's network card up.\n\
-    [ \"$1\" = prereqs ] || [ ! -s /run/clevis.pid ] || kill \"$(cat /run/clevis.pid)\" || true\n";
+/// For programs that would take the guard's address away: a path that shows that one is installed, our file, and its content.
+const NETWORK_HOOKS: [(&str, &str, &str); 2] = [
+    (
+        "/etc/dhcp/dhclient-enter-hooks.d",
+        "/etc/dhcp/dhclient-enter-hooks.d/ha-agent",
+        include_str!("../../initrd/dhclient-hook"),
+    ),
+    (
+        "/usr/share/initramfs-tools/scripts/local-bottom/clevis",
+        "/etc/initramfs-tools/scripts/local-bottom/clevis",
+        include_str!("../../initrd/clevis-script"),
+    ),
+];
 /// What systemd-networkd does by itself if the root file system is on the network (systemd.network(5)).
 const KEEP_ADDRESSES: &str =
     "# Installed by `ha-agent disk enable`: writes wait for the network.\n[Network]\nKeepConfiguration=yes\n";
@@ -85,14 +94,10 @@ impl Generator {
         let drop_in = |file: PathBuf| {
             Some(format!("/etc/systemd/network/{}.d/ha-agent.conf", file.file_name()?.to_str()?))
         };
-        let clevis = Path::new("/usr/share")
-            .join(CLEVIS)
-            .exists()
-            .then(|| (Path::new("/etc").join(CLEVIS), CLEVIS_REPLACEMENT));
-        let own = self.files.iter().map(|(path, content)| (path.into(), *content));
-        own.chain(networks.filter_map(drop_in).map(|path| (path.into(), KEEP_ADDRESSES)))
-            .chain(clevis)
-            .collect()
+        let needed = NETWORK_HOOKS.into_iter().filter(|(sign, ..)| Path::new(sign).exists());
+        let fixed = self.files.iter().copied().chain(needed.map(|(_, path, content)| (path, content)));
+        let drop_ins = networks.filter_map(drop_in).map(|path| (path.into(), KEEP_ADDRESSES));
+        fixed.map(|(path, content)| (path.into(), content)).chain(drop_ins).collect()
     }
 
     /// All that `enable` writes, for the program `agent` and its configuration.
