@@ -79,10 +79,10 @@ impl BootSaver {
     }
 
     fn run(&self, layout: &Layout) {
-        let mut saved_at = None;
+        let mut tried_at = None;
         loop {
             thread::sleep(PAUSE);
-            if self.is_current() && saved_at.is_some_and(|at: Instant| at.elapsed() < SAVE_EVERY) {
+            if self.is_current() && tried_at.is_some_and(|at: Instant| at.elapsed() < SAVE_EVERY) {
                 continue;
             }
             let (address, head, detachments) = {
@@ -106,9 +106,10 @@ impl BootSaver {
             };
             let failure = text("/proc/cmdline").and_then(save).err();
             let failure = failure.map(|error| format!("cannot save the kernel on the volume: {error}"));
+            tried_at = Some(Instant::now());
             let mut state = self.state();
             if failure.is_none() {
-                (state.saved, saved_at) = (Some(detachments), Some(Instant::now()));
+                state.saved = Some(detachments);
             }
             let since = state.failure.take().map_or_else(Instant::now, |(_, since)| since);
             state.failure = failure.map(|why| (why, since));
