@@ -6,10 +6,12 @@
 use policies::{Action, Intent, LogIndex, Millis, Phase, Plan, Wall};
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
-/// Calls that one try of a step may make on average, beside one a second that it lasts. A failover in which nothing else goes wrong has six
-/// steps that last 24 s together: 60 calls. A step that a second leader takes over is one try, and asks twice.
-const CALLS_MAX: usize = 6;
+/// Calls that one try of a step may make on average, beside its polling. The four steps of a failover without a volume need 32.
+const CALLS_MAX: usize = 8;
+/// Some polls are two calls, so one is allowed this often even where the client polls more rarely.
+const POLL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// A failover that is done, in its parts; each begins where the one before ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,8 +30,8 @@ pub(super) struct Phases {
     pub(super) calls: usize,
     /// The tries of all steps.
     tries: usize,
-    /// How long they lasted, together.
-    lasted: Millis,
+    /// How often they had time to poll, together.
+    polls: usize,
 }
 
 impl Phases {
@@ -51,24 +53,27 @@ impl Phases {
             deploy: on.since(proven),
             boot: heard.since(on),
             tries: asked.len(),
-            lasted: Millis(asked.iter().map(|(from, until)| until.since(*from).0).sum()),
+            polls: asked.iter().map(|(from, until)| polls(until.since(*from))).sum(),
             ours: idle(asked, plan.at, on),
             calls: calls(logs, &effects).len(),
         })
     }
+
+    pub(super) fn calls_max(&self) -> usize {
+        CALLS_MAX * self.tries + self.polls
+    }
 }
 
-impl Phases {
-    /// As many calls as may be: what the steps need, and looks at what takes its time.
-    pub(super) fn calls_max(&self) -> usize {
-        let lasted = usize::try_from(self.lasted.0 / 1000).unwrap_or(usize::MAX);
-        CALLS_MAX.saturating_mul(self.tries).saturating_add(lasted)
-    }
+/// How often the client polls in a step that lasts so long: most often at first, so a fast cloud gets more calls a second.
+fn polls(lasted: Millis) -> usize {
+    let next = |waited: &Duration| Some(*waited + openstack::pause(*waited).min(POLL_PAUSE_MAX));
+    let times = std::iter::successors(Some(Duration::ZERO), next);
+    times.take_while(|waited| *waited < Duration::from_millis(lasted.0)).count()
 }
 
 impl fmt::Display for Phases {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Phases { detect, fence, deploy, boot, ours, calls, tries, lasted: _ } = self;
+        let Phases { detect, fence, deploy, boot, ours, calls, tries, polls: _ } = self;
         write!(f, "detect {detect}, fence {fence}, deploy {deploy}, boot {boot}; ours {ours}, ")?;
         write!(f, "{calls} calls for {tries} tries of steps")
     }
@@ -119,6 +124,11 @@ mod tests {
         ];
         let made = calls(&log.concat(), &BTreeSet::from([LogIndex(7)]));
         assert_eq!(made, ["read node n1", "power off n1"]);
+    }
+
+    #[test]
+    fn a_short_step_may_poll_twice_a_second_and_a_long_one_once() {
+        assert_eq!([0, 2_000, 60_000].map(|ms| polls(Millis(ms))), [0, 4, 64]);
     }
 
     #[test]
