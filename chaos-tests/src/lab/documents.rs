@@ -2,6 +2,7 @@
 //!
 //! What it never does: read or write a file.
 
+use super::disks::Install;
 use super::guest::Files;
 use super::{INSTANCES, Layout, MACHINES, VLAN_PARK, VLAN_TENANT, at, disks};
 use crate::rack::description::MachineDescription;
@@ -19,7 +20,7 @@ pub(super) fn first_script_url() -> String {
 /// Providers, nodes and instances, as TOML.
 pub(super) fn inventory(machines: &[MachineDescription], ca: &str, token: &str, layout: Layout) -> String {
     let mut text = providers(ca, token);
-    text.extend(layout.local_disks.map(|_| debian_image()));
+    text.extend(layout.local_disks.map(|disks| debian_image(disks.install)));
     for (number, machine) in (1..=MACHINES).zip(machines) {
         // Writing into a String cannot fail.
         write!(text, "{}", node(number, machine)).ok();
@@ -72,19 +73,28 @@ fn image(name: &str, args: &str) -> String {
     )
 }
 
-/// web-2 where web-1 has a local disk: Debian with its root file system on iSCSI, as open-iscsi's README.Debian describes it.
-/// The last two arguments are for dracut.
-fn debian_image() -> String {
+/// web-2 where web-1 has a local disk: Debian with its root file system on iSCSI.
+fn debian_image(install: Install) -> String {
+    let (target, portal) = (at::target(2), at::STORAGE);
+    // As dracut.cmdline(7) and open-iscsi's README.Debian describe it.
+    let root = if install == Install::Rhel {
+        format!(
+            "ip=enp0s1:dhcp rd.iscsi.initiator={{initiator}} netroot=iscsi:{{node}}:secret-of-{{node}}@{portal}::3260:1:{target} \
+             rd.lvm.lv=vg/root"
+        )
+    } else {
+        format!(
+            "ip=:::::enp0s1:dhcp iscsi_initiator={{initiator}} iscsi_target_name={target} iscsi_target_ip={portal} \
+             iscsi_username={{node}} iscsi_password=secret-of-{{node}}"
+        )
+    };
     format!(
         "[provider.images.debian.linux]\nkernel = \"{}\"\ninitrd = [\"{}\"]\n\
-         args = \"root=LABEL=root ro {KERNEL_ARGS} {} ip=:::::enp0s1:dhcp iscsi_initiator={{initiator}} iscsi_target_name={} \
-         iscsi_target_ip={} iscsi_username={{node}} iscsi_password=secret-of-{{node}} systemd.setenv=node={{node}} \
-         systemd.setenv=epoch={{epoch}} lab.epoch={{epoch}} lab.instance={{instance}} netroot=iscsi rd.auto\"\n",
+         args = \"root=LABEL=root ro {KERNEL_ARGS} {} {root} systemd.setenv=node={{node}} systemd.setenv=epoch={{epoch}} \
+         lab.epoch={{epoch}} lab.instance={{instance}}\"\n",
         Files::url("debian.vmlinuz"),
         Files::url("debian.initrd"),
         disks::setup::kernel_args(2),
-        at::target(2),
-        at::STORAGE
     )
 }
 
