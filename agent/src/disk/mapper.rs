@@ -187,7 +187,7 @@ pub(super) fn suspend(name: &str) -> io::Result<()> {
     Request { flags: SUSPEND_FLAG | SKIP_LOCKFS_FLAG, ..request(SUSPEND, name) }.send_to("suspend").map(drop)
 }
 
-fn resume(name: &str, used_by: UsedBy) -> io::Result<String> {
+pub(super) fn resume(name: &str, used_by: UsedBy) -> io::Result<String> {
     let cookie = if matches!(used_by, UsedBy::Guard) { 0 } else { PRIMARY_SOURCE };
     Request { cookie, ..request(SUSPEND, name) }.send_to("resume").map(id)
 }

@@ -16,6 +16,7 @@
 use super::layout::{DATA, Disk, Layout, METADATA, SETUP};
 use super::local::LocalHalf;
 use super::mapper::{self, Target, UsedBy, once, set};
+use super::superblock::{self, Interruption};
 use super::{label, put, text, view};
 use std::io;
 use std::path::Path;
@@ -80,7 +81,7 @@ fn region(sectors: u64) -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Health {
     InSync,
-    /// After a crash they are compared where writes were under way. Neither lacks an acknowledged one.
+    /// After a start, the regions where writes may have been under way are copied. Neither half lacks an acknowledged write.
     Resyncing,
     /// The volume is being copied to.
     VolumeBehind {
@@ -188,7 +189,9 @@ impl Devices {
         let (source, below) = local.or_else(|| self.path.clone()).ok_or(io::ErrorKind::NotFound)?;
         self.head_source = source;
         self.head = set(HEAD, &[Target::linear(METADATA, &below, 0)], UsedBy::Guard)?;
-        Ok(())
+        // Each flush of the system disk would come here too, and fail with the local disk. This makes the kernel skip it
+        // (`submit_bio_noacct`); the mirror flushes the same disk anyway.
+        put(format!("/sys/dev/block/{}/queue/write_cache", self.head), "write through")
     }
 
     /// Only a disk that is filled gets the partition table, so that firmware never starts an incomplete one.
@@ -209,8 +212,13 @@ impl Devices {
     /// call it only while the log does not count on the volume, or before anything is mounted.
     pub(super) fn switch(&mut self, table: Table) -> io::Result<()> {
         self.wait_for_volume(false)?;
-        let target = table.target(self.layout.sectors, &self.local, &self.volume);
-        let mirror = set(MIRROR, &[target], UsedBy::Guard)?;
+        let mirror = match self.table {
+            None => self.load(table, Interruption::Restarted)?,
+            // The kernel reads the superblocks when it loads a table, so the old one must have written its last.
+            Some(_) => Self::freeze()
+                .and_then(|()| self.load(table, Interruption::Suspended))
+                .or_else(|error| mapper::resume(MIRROR, UsedBy::Guard).and(Err(error)))?,
+        };
         if self.table.is_none() {
             let (disks, mut partitions) =
                 (view::disks(&self.layout, &self.head, &mirror, mapper::has_target("zero")?), vec![]);
@@ -228,6 +236,18 @@ impl Devices {
         self.wait_for_volume(table.has_volume())?;
         self.table = Some(table);
         Ok(())
+    }
+
+    fn load(&self, table: Table, interruption: Interruption) -> io::Result<String> {
+        let with_bitmap: &[_] = match table {
+            Table::Tracking => &[&self.local],
+            Table::Both => &[&self.local, &self.volume],
+            Table::Local | Table::Volume | Table::ToVolume | Table::ToLocal => &[],
+        };
+        for [metadata, _] in with_bitmap {
+            superblock::rewind(&mapper::node(metadata)?, interruption)?;
+        }
+        set(MIRROR, &[table.target(self.layout.sectors, &self.local, &self.volume)], UsedBy::Guard)
     }
 
     /// Stops all I/O until the next [`Devices::switch`].

@@ -1,9 +1,20 @@
-//! Reads from the mirror's superblocks whether the local disk is stale (`struct dm_raid_superblock` in drivers/md/dm-raid.c).
+//! The mirror's superblocks: `struct dm_raid_superblock` in drivers/md/dm-raid.c, and `bitmap_super_t` in drivers/md/md-bitmap.h.
+//!
+//! They show whether the local disk is stale, and decide which regions the kernel copies.
 
 use super::label;
 use super::layout::{Disk, METADATA};
 use super::rules::Freshness;
 use std::io;
+use std::path::Path;
+
+/// Byte offsets in a half's metadata: `disk_recovery_offset`, `array_resync_offset`, the bitmap's superblock, and its `events_cleared`.
+const RECOVERED: usize = 32;
+const RESYNCED: usize = 40;
+const BITMAP: usize = 4096;
+const EVENTS_CLEARED: usize = BITMAP + 32;
+/// Hold both superblocks.
+const SECTORS: u64 = 16;
 
 struct Superblock {
     /// Grows with each update.
@@ -18,7 +29,7 @@ impl Superblock {
     fn parse(sector: &[u8]) -> Option<Superblock> {
         let number = |at: usize| Some(u64::from_le_bytes(*sector.get(at..)?.first_chunk()?));
         let superblock =
-            Superblock { events: number(16)?, failed_halves: number(24)?, recovered: number(32)? };
+            Superblock { events: number(16)?, failed_halves: number(24)?, recovered: number(RECOVERED)? };
         sector.starts_with(b"DmRd").then_some(superblock)
     }
 }
@@ -42,9 +53,54 @@ fn compare(local: &[u8], volume: &[u8]) -> Freshness {
     }
 }
 
+/// What has happened to the mirror since a table last wrote its superblocks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Interruption {
+    /// It was suspended, so no write reached only one of two working halves.
+    Suspended,
+    /// The machine has stopped, maybe amid writes.
+    Restarted,
+}
+
+/// Makes the next table copy every region that the bitmap marks. No table may be writing to `metadata`.
+pub(super) fn rewind(metadata: &Path, interruption: Interruption) -> io::Result<()> {
+    let before = label::read(metadata, 0..SECTORS)?;
+    let after = rewound(before.clone(), interruption);
+    if after == before { Ok(()) } else { label::write(metadata, 0, &after) }
+}
+
+fn rewound(mut metadata: Vec<u8>, interruption: Interruption) -> Vec<u8> {
+    let Some(superblock) = Superblock::parse(&metadata) else { return metadata };
+    let fields = [
+        // If it equals the event count, the marks are dropped even though a half is missing (`bitmap_load` in md-bitmap.c).
+        (EVENTS_CLEARED, true),
+        // Regions before the place where a copy was interrupted may have been marked again.
+        (RECOVERED, superblock.recovered != u64::MAX),
+        // Unlike md's own superblocks, this one says "clean" even while writes are under way (`super_sync` in dm-raid.c).
+        (RESYNCED, interruption == Interruption::Restarted),
+    ];
+    for (at, _) in fields.into_iter().filter(|(_, is_reset)| *is_reset) {
+        metadata.iter_mut().skip(at).take(size_of::<u64>()).for_each(|byte| *byte = 0);
+    }
+    metadata
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn rewinding_never_makes_a_complete_half_incomplete() {
+        let reset = |mut metadata: Vec<u8>, interruption| {
+            metadata.resize(8192, 0xff);
+            let after = rewound(metadata.clone(), interruption);
+            Vec::from_iter((0..8192).step_by(8).filter(|at| metadata[*at..at + 8] != after[*at..at + 8]))
+        };
+        assert_eq!(reset(sector(7, 0, u64::MAX), Interruption::Suspended), [4128]);
+        assert_eq!(reset(sector(7, 0, u64::MAX), Interruption::Restarted), [40, 4128]);
+        assert_eq!(reset(sector(7, 0, 4096), Interruption::Suspended), [32, 4128]);
+        assert_eq!(reset(vec![], Interruption::Restarted), [0_usize; 0]);
+    }
 
     fn sector(events: u64, failed_halves: u64, recovered: u64) -> Vec<u8> {
         let numbers = [0, events, failed_halves, recovered].into_iter().flat_map(u64::to_le_bytes);

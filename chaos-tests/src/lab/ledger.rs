@@ -10,7 +10,7 @@
 use policies::Epoch;
 use std::fmt;
 
-const SECTOR: usize = 512;
+pub(super) const SECTOR: usize = 512;
 /// Counts that are kept.
 const KEPT: u64 = 8192;
 /// What it has of a volume, from the start.
@@ -27,6 +27,11 @@ impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} in {}", self.count, self.epoch)
     }
+}
+
+/// The byte at which a count is kept.
+pub(super) fn offset(count: u64) -> u64 {
+    (1 + count % KEPT) * SECTOR as u64
 }
 
 /// The counts of a volume, oldest first.

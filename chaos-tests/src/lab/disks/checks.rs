@@ -145,6 +145,13 @@ impl Lab {
         read.map(|_| bytes).map_err(system(format!("read {}", file.display())))
     }
 
+    /// As if the write of this count had not reached the volume.
+    pub(super) fn drop_from_copy(&self, count: u64) -> Result<(), DemoError> {
+        let at = self.local_disks()?.install.ledger_at() + ledger::offset(count);
+        let copy = File::options().write(true).open(self.storage.copy_file()?);
+        copy.and_then(|copy| copy.write_all_at(&[0; ledger::SECTOR], at)).map_err(system("change the copy"))
+    }
+
     /// The storage stands still during `work`, and goes on even if that fails.
     pub(super) async fn without_storage<T>(
         &self,

@@ -64,10 +64,13 @@ pub(super) async fn storage_refuses(lab: &Lab, before: &Moving) -> Result<String
     lab.stayed(before).await.map(|()| "no write went on without leave".to_owned())
 }
 
+/// A recent write has reached only the local disk, so the halves agree afterwards only if the mirror copies it.
 pub(super) async fn restart(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
     lab.members.cluster.hactl(["disarm", "--reason", "a trial"]).await?;
     lab.fault(before.from, Fault::PowerOff).await?;
     let count = lab.local_ledger(before.from)?.last().map_or(0, |entry| entry.count);
+    // From another page than the next count, whose write would repair it.
+    lab.drop_from_copy(count.saturating_sub(8))?;
     lab.fault(before.from, Fault::PowerOn).await?;
     lab.served(1, |served| served.count > count + COUNTS_AFTER_MIN).await?;
     lab.await_health().await?;
