@@ -57,15 +57,20 @@ pub(super) struct Partition {
 pub(super) struct Disk(pub(super) PathBuf);
 
 impl Disk {
-    /// The disks inside this machine.
+    /// The fixed disks inside this machine.
     pub(super) fn local() -> impl Iterator<Item = Disk> {
-        entries("/sys/block").into_iter().map(Disk).filter(Disk::is_local)
+        entries("/sys/block").into_iter().map(Disk).filter(|disk| disk.is_local() && !disk.is_removable())
     }
 
-    /// Not one over iSCSI. A server may start from a Fibre Channel disk, so that counts.
+    /// Some controllers call their hot-swap bays so.
+    pub(super) fn is_removable(&self) -> bool {
+        !number(self.0.join("removable")).is_ok_and(|removable| removable == 0)
+    }
+
+    /// Not one over iSCSI, and no optical drive. A server may start from a Fibre Channel disk, so that counts.
     pub(super) fn is_local(&self) -> bool {
         self.0.join("device").exists()
-            && number(self.0.join("removable")).is_ok_and(|removable| removable == 0)
+            && !self.name().starts_with("sr")
             // One path to an NVMe namespace, which has no device file.
             && !number(self.0.join("hidden")).is_ok_and(|hidden| hidden == 1)
             && self.0.canonicalize().is_ok_and(|path| !path.to_string_lossy().contains("/session"))

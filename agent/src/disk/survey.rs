@@ -150,6 +150,12 @@ impl System<'_> {
         if disks.len() > DISKS_MAX {
             return Err(format!("it needs {} disks, and a mirror takes {DISKS_MAX}", disks.len()));
         }
+        if let Some(disk) = disks.iter().find(|disk| disk.is_removable()) {
+            return Err(format!(
+                "{} is a removable disk; move its data, or turn hot-plug off for its port in the firmware",
+                names([disk])
+            ));
+        }
         if let Some(disk) = disks.iter().find(|disk| !disk.has_small_sectors()) {
             return Err(format!("the sectors of {} are larger than 512 bytes", names([disk])));
         }

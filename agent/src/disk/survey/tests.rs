@@ -112,6 +112,16 @@ fn what_cannot_be_mirrored_is_refused_with_the_reason() {
 }
 
 #[test]
+fn a_removable_disk_is_neither_overlooked_nor_mirrored() {
+    let mut machine = Machine::new();
+    machine.put("sys/block/sdb/removable", "1");
+    machine.mount(&[("sda2", "/"), ("sdb1", "/srv")]);
+    machine.is_refused("add it to `protect` or `expendable`");
+    machine.settings = "protect = ['/srv']";
+    machine.is_refused("/dev/sdb is a removable disk");
+}
+
+#[test]
 fn a_mount_on_another_disk_is_protected_or_expendable() {
     let mut machine = Machine::new();
     machine.mount(&[("sda2", "/"), ("sdb1", "/srv"), ("sdb1", "/var/bound"), ("0:22", "/tmp")]);
