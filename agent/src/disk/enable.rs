@@ -7,7 +7,7 @@ use super::rules::{Content, Label};
 use super::start::{PID_FILE, PROGRAMS, program};
 use super::survey::{Survey, System};
 use super::talk::Leader;
-use super::{label, run, settings};
+use super::{entries, label, run, settings};
 use crate::config::Config;
 use std::fs;
 use std::io::{self, Write};
@@ -38,7 +38,9 @@ pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result
     check_network(&config).map_err(refusal)?;
     let files = generator.files(&agent, &file).map_err(refusal)?;
     let is_new = disks.first().map(Disk::label).transpose()?.is_some_and(|label| label.is_none());
-    let spare = disks.first().map(former_spare).transpose()?.flatten().filter(|node| *node != config.node);
+    let system_disk = disks.first().cloned().or_else(guarded_disk);
+    let spare =
+        system_disk.as_ref().map(former_spare).transpose()?.flatten().filter(|node| *node != config.node);
     warnings.extend(spare.iter().map(|node| {
         format!(
             "{file} names {}, but this is {node}, which keeps the settings that it had as a spare; to change them, \
@@ -76,7 +78,10 @@ pub fn enable(file: &Path, is_dry_run: bool, out: &mut impl Write) -> io::Result
                 is_detached: true,
             })?;
         }
-        record(system, further, spare.is_none().then_some(&config_text))?;
+        record(system, further)?;
+    }
+    if let Some(disk) = system_disk.filter(|_| spare.is_none()) {
+        replace_spare_config(&disk, &config_text)?;
     }
     files.iter().try_for_each(|(path, content)| hooks::install(path, content))?;
     run(Command::new("systemctl").args(["enable", UNIT]))?;
@@ -93,19 +98,24 @@ fn former_spare(system: &Disk) -> io::Result<Option<NodeId>> {
     Ok(system.label()?.filter(|_| has_identity).map(|label| label.node))
 }
 
+/// The system disk below a running mirror.
+fn guarded_disk() -> Option<Disk> {
+    Disk::labelled().map(|(disk, _)| disk).find(|disk| !entries(disk.0.join("holders")).is_empty())
+}
+
+/// A former spare starts with the configuration that its standby image gave it, until it has one under its own name.
+fn replace_spare_config(system: &Disk, config: &str) -> io::Result<()> {
+    let Some(mut setup) = system.setup()? else { return Ok(()) };
+    let Some(identity) = &mut setup.identity else { return Ok(()) };
+    identity.set_config(config);
+    system.set_setup(&setup)
+}
+
 /// A former spare keeps its layout unless a disk joins or leaves: its disks may be larger than those that the system sees.
-/// `own_config` replaces what its standby image gave it.
-fn record(system: &Disk, further: &[Disk], own_config: Option<&str>) -> io::Result<()> {
-    let mut setup = system.setup()?;
-    if let Some(setup) = &mut setup
-        && let Some(identity) = &mut setup.identity
-    {
-        if let Some(config) = own_config {
-            identity.set_config(config);
-        }
-        if setup.layout.further.len() == further.len() {
-            return system.set_setup(setup);
-        }
+fn record(system: &Disk, further: &[Disk]) -> io::Result<()> {
+    let setup = system.setup()?;
+    if setup.as_ref().is_some_and(|it| it.identity.is_some() && it.layout.further.len() == further.len()) {
+        return Ok(());
     }
     let identity = setup.and_then(|setup| setup.identity);
     let further =
