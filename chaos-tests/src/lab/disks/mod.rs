@@ -213,7 +213,7 @@ impl Trial {
             Trial::Verify => server::verify(lab).await,
             Trial::Disable => server::disable(lab, &moving, tell).await,
             Trial::BesideVolume => bench::beside_volume(lab, tell).await,
-            Trial::RestartSpare => server::restart_spare(lab, &moving).await,
+            Trial::RestartSpare => server::restart_spare(lab, moving).await,
         }
     }
 }

@@ -191,10 +191,16 @@ pub(super) async fn disable(lab: &Lab, before: &Moving, tell: &dyn Fn(&str)) -> 
 }
 
 /// The members take heartbeats only under the name and key of the node, so a healthy one has its own.
-pub(super) async fn restart_spare(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
-    ensure(before.from != 1, || "web-1 is on node-1; let it fail over first".to_owned())?;
+pub(super) async fn restart_spare(lab: &Lab, mut before: Moving) -> Result<String, DemoError> {
+    // The system's own configuration names node-1.
+    if before.from == 1 {
+        lab.fault(1, Fault::Hang).await?;
+        lab.loses_nothing(before).await?;
+        lab.whole().await?;
+        before = Moving::begin(lab, 1).await?;
+    }
     let (machine, seen) = (before.from, lab.console(before.from)?.len());
     lab.restart_server(machine, || setup::set_firmware(&lab.dir, machine, Firmware::Uefi)).await?;
     lab.says(machine, seen, "from its local disk").await?;
-    lab.stayed(before).await.map(|()| format!("node-{machine} started from its own disk, and is healthy"))
+    lab.stayed(&before).await.map(|()| format!("node-{machine} started from its own disk, and is healthy"))
 }
