@@ -134,8 +134,8 @@ fn guard() -> Result<(), Box<dyn Error>> {
             say(format_args!("heartbeats have stopped: {error}"));
         }
     };
-    std::thread::Builder::new().name("heartbeats".into()).spawn(beat)?;
-    match guard.watch(&*watched.recv()?)? {}
+    let heartbeats = std::thread::Builder::new().name("heartbeats".into()).spawn(beat)?;
+    match guard.watch(&*watched.recv()?, || heartbeats.is_finished())? {}
 }
 
 /// Waits for an instance as a hot spare.

@@ -8,6 +8,7 @@ use super::local::LocalHalf;
 use super::mirror::{Devices, Health, Table};
 use super::mount_watcher::MountWatcher;
 use super::rules::{self, Content, Label, Move};
+use super::superblock::{self, Reset};
 use super::talk::Leader;
 use super::{Log, boot_files, put, udev};
 use crate::watched::Watched;
@@ -116,15 +117,25 @@ impl Guard {
         DiskReport { epoch, version, size, mirror, trouble, checks: Some(checks) }
     }
 
-    /// Watches for ever.
+    /// Lets the system start, and watches for ever.
     ///
     /// # Errors
-    /// A thread cannot be started.
-    pub fn watch(mut self, watched: &Watched) -> io::Result<std::convert::Infallible> {
-        self.boot_saver.start(self.devices.layout.clone())?;
-        self.mounts.start(std::mem::take(&mut self.expendable))?;
-        let mut told: Option<(DiskReport, Instant)> = None;
+    /// A thread cannot be started, or the RAM disk cannot be told to go on.
+    pub fn watch(
+        mut self,
+        watched: &Watched,
+        is_shutting_down: impl Fn() -> bool,
+    ) -> io::Result<std::convert::Infallible> {
+        let (mut told, mut has_started): (Option<(DiskReport, Instant)>, _) = (None, false);
         loop {
+            if !has_started && !self.is_resyncing() {
+                self.start_system()?;
+                has_started = true;
+            }
+            // An unprotected mount that the shutdown removes still has its data. From here on the mounts are unknown.
+            if is_shutting_down() {
+                self.mounts = MountWatcher::default();
+            }
             let report = match self.step(watched) {
                 Ok(None) => continue,
                 Ok(Some(report)) => report,
@@ -203,11 +214,10 @@ impl Guard {
                 excuse(watched, true);
                 self.boot_saver.detach();
                 self.comparer.interrupt();
-                self.devices.switch(if self.content == Content::Own {
-                    Table::Local
-                } else {
-                    Table::Tracking
-                })?;
+                match self.head().filter(|_| self.content == Content::Mirrored) {
+                    Some(local) => self.devices.track(&local, mirror == Mirror::Stalled)?,
+                    None => self.devices.switch(Table::Local)?,
+                }
                 self.mark(self.content, true)?;
                 self.log.say("writes go to the local disk alone");
             }
@@ -246,6 +256,8 @@ impl Guard {
         let is_tracked = self.content == Content::Mirrored;
         // Of a volume that was never whole, the bitmap says nothing.
         if is_tracked && self.orders.was_whole {
+            superblock::reset(volume, &[Reset::PartialCopy])
+                .inspect_err(|_| self.failed = Some(Instant::now()))?;
             return self.devices.switch(Table::Both);
         }
         self.local

@@ -163,7 +163,8 @@ fn create(name: &str, table: &[Target], used_by: UsedBy) -> io::Result<String> {
     })
 }
 
-fn load(name: &str, table: &[Target]) -> io::Result<()> {
+/// The table takes effect at the next [`resume`].
+pub(super) fn load(name: &str, table: &[Target]) -> io::Result<()> {
     let (mut data, mut start) = (vec![], 0);
     for target in table {
         let (at, length) = (data.len(), (SPEC + target.parameters.len() + 1).next_multiple_of(8));

@@ -16,10 +16,12 @@
 use super::layout::{DATA, Disk, Layout, METADATA, SETUP};
 use super::local::LocalHalf;
 use super::mapper::{self, Target, UsedBy, once, set};
-use super::superblock::{self, Interruption};
+use super::superblock::{self, Reset};
 use super::{label, put, text, view};
 use std::io;
 use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
 
 const HEAD: &str = "ha-mirror-head";
 const MIRROR: &str = "ha-mirror";
@@ -31,6 +33,8 @@ const ERRORS: &str = "ha-mirror-errors";
 const REGIONS_MAX: u64 = 1 << 21;
 /// In KiB/s. Without it the kernel copies at most 200 MB/s (`speed_limit_max`). Copying still yields to the system's own I/O.
 const FULL_SPEED: &str = "max_recovery_rate 100000000";
+/// For the requests to a stalled volume to fail: longer than the timeouts of its session. Writes are not held up meanwhile.
+const FAILURE_WAIT: Duration = Duration::from_secs(10);
 
 /// What `ha-mirror` is made of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -212,13 +216,7 @@ impl Devices {
     /// call it only while the log does not count on the volume, or before anything is mounted.
     pub(super) fn switch(&mut self, table: Table) -> io::Result<()> {
         self.wait_for_volume(false)?;
-        let mirror = match self.table {
-            None => self.load(table, Interruption::Restarted)?,
-            // The kernel reads the superblocks when it loads a table, so the old one must have written its last.
-            Some(_) => Self::freeze()
-                .and_then(|()| self.load(table, Interruption::Suspended))
-                .or_else(|error| mapper::resume(MIRROR, UsedBy::Guard).and(Err(error)))?,
-        };
+        let mirror = set(MIRROR, &self.target(table), UsedBy::Guard)?;
         if self.table.is_none() {
             let (disks, mut partitions) =
                 (view::disks(&self.layout, &self.head, &mirror, mapper::has_target("zero")?), vec![]);
@@ -238,19 +236,37 @@ impl Devices {
         Ok(())
     }
 
-    fn load(&self, table: Table, interruption: Interruption) -> io::Result<String> {
-        let with_bitmap: &[_] = match table {
-            Table::Tracking => &[&self.local],
-            Table::Both => &[&self.local, &self.volume],
-            Table::Local | Table::Volume | Table::ToVolume | Table::ToLocal => &[],
+    /// Switches from a table that has the volume to [`Table::Tracking`], so that the bitmap keeps every write that the volume has missed.
+    ///
+    /// The kernel reads the superblocks when it loads a table, and keeps the old marks only if they say that the volume has failed. It
+    /// also needs memory then, and a suspended mirror cannot swap. So the failure is awaited, and the table is loaded before the suspension.
+    pub(super) fn track(&mut self, local: &Disk, is_stalled: bool) -> io::Result<()> {
+        self.wait_for_volume(false)?;
+        let began = Instant::now();
+        let is_recorded = loop {
+            match superblock::has_dropped_volume(local)? {
+                false if is_stalled && began.elapsed() < FAILURE_WAIT => thread::sleep(FAILURE_WAIT / 200),
+                is_recorded => break is_recorded,
+            }
         };
-        for [metadata, _] in with_bitmap {
-            superblock::rewind(&mapper::node(metadata)?, interruption)?;
+        let target = self.target(Table::Tracking);
+        mapper::load(MIRROR, &target)?;
+        Self::freeze()?;
+        // It has failed just now.
+        if !is_recorded && Self::status()?.0 == Health::VolumeFailed {
+            superblock::reset(local, &[Reset::Cleared])?;
+            mapper::load(MIRROR, &target)?;
         }
-        set(MIRROR, &[table.target(self.layout.sectors, &self.local, &self.volume)], UsedBy::Guard)
+        mapper::resume(MIRROR, UsedBy::Guard)?;
+        self.table = Some(Table::Tracking);
+        Ok(())
     }
 
-    /// Stops all I/O until the next [`Devices::switch`].
+    fn target(&self, table: Table) -> [Target; 1] {
+        [table.target(self.layout.sectors, &self.local, &self.volume)]
+    }
+
+    /// Stops all I/O until the next table.
     pub(super) fn freeze() -> io::Result<()> {
         mapper::suspend(MIRROR)
     }

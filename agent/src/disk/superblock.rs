@@ -6,7 +6,6 @@ use super::label;
 use super::layout::{Disk, METADATA};
 use super::rules::Freshness;
 use std::io;
-use std::path::Path;
 
 /// Byte offsets in a half's metadata: `disk_recovery_offset`, `array_resync_offset`, the bitmap's superblock, and its `events_cleared`.
 const RECOVERED: usize = 32;
@@ -34,8 +33,11 @@ impl Superblock {
     }
 }
 
+fn read(half: &Disk) -> io::Result<Vec<u8>> {
+    label::read(&half.node(), METADATA..METADATA + SECTORS)
+}
+
 pub(super) fn freshness(local: &Disk, volume: &Disk) -> io::Result<Freshness> {
-    let read = |disk: &Disk| label::read(&disk.node(), METADATA..METADATA + 1);
     Ok(compare(&read(local)?, &read(volume)?))
 }
 
@@ -53,33 +55,40 @@ fn compare(local: &[u8], volume: &[u8]) -> Freshness {
     }
 }
 
-/// What has happened to the mirror since a table last wrote its superblocks.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Interruption {
-    /// It was suspended, so no write reached only one of two working halves.
-    Suspended,
-    /// The machine has stopped, maybe amid writes.
-    Restarted,
+/// True once the kernel has recorded on the local disk that the volume has failed.
+pub(super) fn has_dropped_volume(local: &Disk) -> io::Result<bool> {
+    Ok(Superblock::parse(&read(local)?).is_some_and(|it| it.failed_halves & 2 != 0))
 }
 
-/// Makes the next table copy every region that the bitmap marks. No table may be writing to `metadata`.
-pub(super) fn rewind(metadata: &Path, interruption: Interruption) -> io::Result<()> {
-    let before = label::read(metadata, 0..SECTORS)?;
-    let after = rewound(before.clone(), interruption);
-    if after == before { Ok(()) } else { label::write(metadata, 0, &after) }
+/// Why the kernel would not copy all regions that the bitmap marks. Each is overcome by zeroing a field of a half.
+#[derive(Clone, Copy)]
+pub(super) enum Reset {
+    /// If `events_cleared` equals the event count, the marks are dropped although a half is missing (`bitmap_load` in md-bitmap.c).
+    Cleared,
+    /// Unlike md's own superblocks, this one says "clean" even while writes are under way (`super_sync` in dm-raid.c).
+    Clean,
+    /// A copy resumes where it was interrupted, but regions before that place may have been marked again.
+    PartialCopy,
+    /// A half that says it is complete is believed, whatever its event count.
+    Complete,
 }
 
-fn rewound(mut metadata: Vec<u8>, interruption: Interruption) -> Vec<u8> {
+/// No table may be writing to this half.
+pub(super) fn reset(half: &Disk, resets: &[Reset]) -> io::Result<()> {
+    let before = read(half)?;
+    let after = with_resets(before.clone(), resets);
+    if after == before { Ok(()) } else { label::write(&half.node(), METADATA, &after) }
+}
+
+fn with_resets(mut metadata: Vec<u8>, resets: &[Reset]) -> Vec<u8> {
     let Some(superblock) = Superblock::parse(&metadata) else { return metadata };
-    let fields = [
-        // If it equals the event count, the marks are dropped even though a half is missing (`bitmap_load` in md-bitmap.c).
-        (EVENTS_CLEARED, true),
-        // Regions before the place where a copy was interrupted may have been marked again.
-        (RECOVERED, superblock.recovered != u64::MAX),
-        // Unlike md's own superblocks, this one says "clean" even while writes are under way (`super_sync` in dm-raid.c).
-        (RESYNCED, interruption == Interruption::Restarted),
-    ];
-    for (at, _) in fields.into_iter().filter(|(_, is_reset)| *is_reset) {
+    let field = |reset: &Reset| match reset {
+        Reset::Cleared => Some(EVENTS_CLEARED),
+        Reset::Clean => Some(RESYNCED),
+        Reset::PartialCopy => (superblock.recovered != u64::MAX).then_some(RECOVERED),
+        Reset::Complete => Some(RECOVERED),
+    };
+    for at in resets.iter().filter_map(field) {
         metadata.iter_mut().skip(at).take(size_of::<u64>()).for_each(|byte| *byte = 0);
     }
     metadata
@@ -90,16 +99,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rewinding_never_makes_a_complete_half_incomplete() {
-        let reset = |mut metadata: Vec<u8>, interruption| {
+    fn a_reset_changes_only_its_field() {
+        let changed = |mut metadata: Vec<u8>, resets: &[Reset]| {
             metadata.resize(8192, 0xff);
-            let after = rewound(metadata.clone(), interruption);
+            let after = with_resets(metadata.clone(), resets);
             Vec::from_iter((0..8192).step_by(8).filter(|at| metadata[*at..at + 8] != after[*at..at + 8]))
         };
-        assert_eq!(reset(sector(7, 0, u64::MAX), Interruption::Suspended), [4128]);
-        assert_eq!(reset(sector(7, 0, u64::MAX), Interruption::Restarted), [40, 4128]);
-        assert_eq!(reset(sector(7, 0, 4096), Interruption::Suspended), [32, 4128]);
-        assert_eq!(reset(vec![], Interruption::Restarted), [0_usize; 0]);
+        let (complete, restart) =
+            (sector(7, 0, u64::MAX), [Reset::Cleared, Reset::Clean, Reset::PartialCopy]);
+        assert_eq!(changed(complete.clone(), &restart), [40, 4128]);
+        assert_eq!(changed(complete, &[Reset::Complete]), [32]);
+        assert_eq!(changed(sector(7, 0, 4096), &[Reset::PartialCopy]), [32]);
+        assert_eq!(changed(vec![], &restart), [0_usize; 0]);
     }
 
     fn sector(events: u64, failed_halves: u64, recovered: u64) -> Vec<u8> {

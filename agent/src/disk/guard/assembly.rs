@@ -10,8 +10,9 @@ use crate::disk::mirror::{Devices, Health, Table};
 use crate::disk::mount_watcher::MountWatcher;
 use crate::disk::rules::{self, Content, Freshness, Label, Start};
 use crate::disk::start::{READY, Settled, has_argument};
+use crate::disk::superblock::{self, Reset};
 use crate::disk::talk::Leader;
-use crate::disk::{Log, boot_files, label, offer, put, superblock, text, udev};
+use crate::disk::{Log, boot_files, label, offer, put, text, udev};
 use std::io::{self, Write};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -25,7 +26,7 @@ const VOLUME_WAIT: Duration = Duration::from_secs(10);
 const SLOW_FILL: &str = "100";
 
 impl Guard {
-    /// Returns once the disk may be mounted. A node that has no instance is switched off.
+    /// Returns once the mirror is built. A node that has no instance is switched off.
     ///
     /// # Errors
     /// open-iscsi cannot be configured. Whatever else fails is tried again.
@@ -64,13 +65,24 @@ impl Guard {
                 thread::sleep(LOOK_EVERY);
             }
         }
-        let DiskOrders { instance, epoch, .. } = &guard.orders;
-        put("/run/ha-agent/epoch", format!("{}\n", epoch.0))?;
-        let source =
-            if guard.content == Content::Filling { "the copy of its disk" } else { "its local disk" };
-        guard.log.say(format_args!("starting {instance} in {epoch} from {source}"));
-        writeln!(io::stdout(), "{READY}")?;
         Ok(guard)
+    }
+
+    /// Until then the system must not start: it could build on a write that only the local disk has.
+    pub(super) fn is_resyncing(&self) -> bool {
+        self.devices.table == Some(Table::Both)
+            && Devices::status().is_ok_and(|(health, _)| health == Health::Resyncing)
+    }
+
+    /// Tells the RAM disk that the disk may be mounted.
+    pub(super) fn start_system(&mut self) -> io::Result<()> {
+        let DiskOrders { instance, epoch, .. } = &self.orders;
+        put("/run/ha-agent/epoch", format!("{}\n", epoch.0))?;
+        let source = if self.content == Content::Filling { "the copy of its disk" } else { "its local disk" };
+        self.log.say(format_args!("starting {instance} in {epoch} from {source}"));
+        writeln!(io::stdout(), "{READY}")?;
+        self.boot_saver.start(self.devices.layout.clone())?;
+        self.mounts.start(std::mem::take(&mut self.expendable))
     }
 
     /// Builds the mirror, or gives what the leader has to be told first.
@@ -105,10 +117,25 @@ impl Guard {
             Start::Report(mirror) => return Ok(Some(mirror)),
             Start::Alone(content) => {
                 self.mark(content, true)?;
-                if content == Content::Own { Table::Local } else { Table::Tracking }
+                if content == Content::Own {
+                    Table::Local
+                } else {
+                    disk.iter().try_for_each(|disk| superblock::reset(disk, &[Reset::Cleared]))?;
+                    Table::Tracking
+                }
             }
             Start::Mirrored => {
                 let Some(volume) = self.wait_for_volume()? else { return Ok(Some(Mirror::Stalled)) };
+                let is_stale = freshness == Freshness::Stale;
+                match superblock::reset(&volume, &[Reset::Cleared, Reset::Clean, Reset::PartialCopy]) {
+                    Err(error) if !is_stale => {
+                        self.log.say(error);
+                        return Ok(Some(Mirror::Stalled));
+                    }
+                    result => result?,
+                }
+                let resets = [Reset::Cleared, if is_stale { Reset::Complete } else { Reset::Clean }];
+                disk.iter().try_for_each(|disk| superblock::reset(disk, &resets))?;
                 self.devices.use_volume(&volume)?;
                 self.mark(Content::Mirrored, false)?;
                 Table::Both
