@@ -21,7 +21,6 @@ use policies::{CopyStage, Epoch, MemberId};
 const SENT_MAX: u64 = 130 << 20;
 
 pub(super) async fn storage_away(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
-    lab.task(1, "change").await?;
     let (began, count) = (now(), lab.served(1, |_| true).await?.count);
     let apart = async {
         lab.behind().await?;
