@@ -78,7 +78,12 @@ impl Guard {
     pub(super) fn start_system(&mut self) -> io::Result<()> {
         let DiskOrders { instance, epoch, .. } = &self.orders;
         put("/run/ha-agent/epoch", format!("{}\n", epoch.0))?;
-        let source = if self.content == Content::Filling { "the copy of its disk" } else { "its local disk" };
+        let is_behind = matches!(Devices::status(), Ok((Health::LocalBehind { .. }, _)));
+        let source = if is_behind || self.content == Content::Filling {
+            "the copy of its disk"
+        } else {
+            "its local disk"
+        };
         self.log.say(format_args!("starting {instance} in {epoch} from {source}"));
         writeln!(io::stdout(), "{READY}")?;
         self.boot_saver.start(self.devices.layout.clone())?;
