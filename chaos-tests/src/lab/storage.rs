@@ -108,10 +108,11 @@ impl Storage {
     /// The copy of a local disk, which is the only volume that the members have asked for.
     pub(super) fn copy_file(&self) -> Result<PathBuf, DemoError> {
         let files = fs::read_dir(self.dir.join("made")).map_err(system("list the new volumes"))?;
-        let copy = files
-            .flatten()
-            .map(|file| file.path())
-            .find(|file| file.extension().is_some_and(|it| it == "img"));
+        // A copy that is given up stays, and the next has a higher number.
+        let number =
+            |file: &PathBuf| file.to_str()?.strip_suffix(".img")?.rsplit('-').next()?.parse::<u64>().ok();
+        let copy =
+            files.flatten().map(|file| file.path()).filter(|file| number(file).is_some()).max_by_key(number);
         copy.ok_or_else(|| DemoError::Unexpected("no volume was made".to_owned()))
     }
 
