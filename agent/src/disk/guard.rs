@@ -222,7 +222,7 @@ impl Guard {
                 self.log.say("writes go to the local disk alone");
             }
             (Some(Move::Attach), Some(volume)) => {
-                self.attach(&volume)?;
+                self.attach(&volume).inspect_err(|_| self.failed = Some(Instant::now()))?;
                 self.log.say("writes go to the volume too");
             }
             (Some(Move::Attach) | None, _) => return Ok(Some(self.report(mirror, trouble))),
@@ -238,7 +238,7 @@ impl Guard {
             let why = "the volume is smaller than the disks, or has blocks larger than 512 bytes; end the protection and enable it anew";
             return (Mirror::Detached, Some(why.to_owned()));
         }
-        if self.failed.is_some_and(|at| at.elapsed() >= REJOIN_AFTER) {
+        if self.failed.map_or_else(|| volume.is_read_only(), |at| at.elapsed() >= REJOIN_AFTER) {
             self.failed =
                 volume.try_writing().map_err(|error| self.log.say(error)).is_err().then(Instant::now);
         }
@@ -256,8 +256,7 @@ impl Guard {
         let is_tracked = self.content == Content::Mirrored;
         // Of a volume that was never whole, the bitmap says nothing.
         if is_tracked && self.orders.was_whole {
-            superblock::reset(volume, &[Reset::PartialCopy])
-                .inspect_err(|_| self.failed = Some(Instant::now()))?;
+            superblock::reset(volume, &[Reset::PartialCopy])?;
             return self.devices.switch(Table::Both);
         }
         self.local

@@ -1,8 +1,8 @@
 //! Reads and writes the guard's own sectors of a disk.
 
-use super::failed;
 use super::layout::{DATA, Disk, LABEL, METADATA, SECTOR, SETUP};
 use super::rules::{Content, Label};
+use super::{failed, put};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -81,6 +81,10 @@ impl Disk {
 
     /// For a volume, which has no label. It returns within the session's timeouts.
     pub(super) fn try_writing(&self) -> io::Result<()> {
+        // The kernel remembers that it was write-protected at the login (`sd_read_write_protect_flag` in drivers/scsi/sd.c).
+        if self.is_read_only() {
+            put(self.0.join("device/rescan"), "1")?;
+        }
         zero(&self.node(), LABEL..DATA)
     }
 

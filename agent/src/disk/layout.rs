@@ -104,6 +104,10 @@ impl Disk {
         number(self.0.join("queue/logical_block_size")).is_ok_and(|size| size == SECTOR)
     }
 
+    pub(super) fn is_read_only(&self) -> bool {
+        number(self.0.join("ro")).is_ok_and(|flag| flag == 1)
+    }
+
     pub(super) fn has_partitions(&self) -> bool {
         entries(&self.0).iter().any(|it| it.join("partition").exists())
     }

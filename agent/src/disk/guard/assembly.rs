@@ -135,6 +135,7 @@ impl Guard {
                 match superblock::reset(&volume, &[Reset::Cleared, Reset::Clean, Reset::PartialCopy]) {
                     Err(error) if !is_stale => {
                         self.log.say(error);
+                        self.failed = Some(Instant::now());
                         return Ok(Some(Mirror::Stalled));
                     }
                     result => result?,
