@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 use chaos_tests::command::{self, say};
 use chaos_tests::demo::{Bmcs, Home};
 use chaos_tests::lab::disks::{self, Install, LocalDisks};
+use chaos_tests::lab::guest::Guest;
 use chaos_tests::lab::{self, Lab, Namespace, Trial};
 use clap::{Parser, Subcommand, ValueEnum};
 use std::path::PathBuf;
@@ -97,9 +98,17 @@ fn run(cli: &Cli) -> Result<()> {
         say(if Namespace::end()? { "the lab is down" } else { "no lab is up" });
         return Ok(());
     }
-    // Before the runtime, whose threads have to be where this one is.
-    let _namespace = Namespace::enter()?;
+    let namespace = Namespace::create()?;
     let home = Home::prepare(cli.dir.as_deref(), "lab", Bmcs::IpmiSim)?;
+    say("  Debian's packages");
+    Guest::build(&home.dir().with_file_name("guest"))?;
+    match &cli.verb {
+        Verb::Disks { install, .. } => install.fetch(home.dir())?,
+        Verb::Soak { disks: true, .. } | Verb::BenchDisks { .. } => Install::Debian.fetch(home.dir())?,
+        _ => {}
+    }
+    // Before the runtime, whose threads have to be where this one is.
+    namespace.enter()?;
     let runtime = tokio::runtime::Runtime::new().context("start the runtime")?;
     runtime.block_on(command::until_stopped(matches!(cli.verb, Verb::Up), async {
         let tell = |what: &str| say(&format!("  {what}"));

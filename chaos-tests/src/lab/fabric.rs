@@ -32,11 +32,9 @@ pub struct Namespace {
 }
 
 impl Namespace {
-    /// Makes it and puts the calling thread into it: has to be called before a runtime has threads.
-    ///
     /// # Errors
     /// [`DemoError`] without root, or if another lab is up.
-    pub fn enter() -> Result<Namespace, DemoError> {
+    pub fn create() -> Result<Namespace, DemoError> {
         if !nix::unistd::geteuid().is_root() {
             return Err(DemoError::Unexpected(
                 "the lab needs root: it makes a network of its own".to_owned(),
@@ -53,9 +51,15 @@ impl Namespace {
             ip(&["netns", "del", NAME])?;
         }
         ip(&["netns", "add", NAME])?;
-        let namespace = Namespace { _lock: lock };
-        netns::enter(Path::new(FILE)).map_err(system(format!("enter {FILE}")))?;
-        Ok(namespace)
+        Ok(Namespace { _lock: lock })
+    }
+
+    /// Moves this thread in, and so all that it starts afterwards. From there, no package can be fetched.
+    ///
+    /// # Errors
+    /// [`DemoError`] if the kernel refuses.
+    pub fn enter(&self) -> Result<(), DemoError> {
+        netns::enter(Path::new(FILE)).map_err(system(format!("enter {FILE}")))
     }
 
     /// Asks the lab that is up, if there is one, to end, and waits until it has. False if there was none.

@@ -77,6 +77,22 @@ pub(super) async fn restart(lab: &Lab, before: &Moving) -> Result<String, DemoEr
     lab.stayed(before).await.map(|()| format!("node-{} counts on from {count}", before.from))
 }
 
+pub(super) async fn restart_refused(lab: &Lab, before: &Moving) -> Result<String, DemoError> {
+    lab.maintenance(before.from, "on").await?;
+    lab.fault(before.from, Fault::PowerOff).await?;
+    lab.storage.protect_copy(true).await?;
+    let alone = async {
+        lab.fault(before.from, Fault::PowerOn).await?;
+        lab.behind().await?;
+        lab.counts().await
+    };
+    let alone = alone.await;
+    lab.storage.protect_copy(false).await?;
+    alone?;
+    lab.end_maintenance(before.from).await?;
+    lab.stayed(before).await.map(|()| "it started alone, with leave".to_owned())
+}
+
 /// With its BMC dead, only the guard stands between the old disk and a second start.
 pub(super) async fn returns(lab: &Lab, moving: Moving) -> Result<String, DemoError> {
     ensure(moving.epoch == Epoch(1), || {

@@ -32,6 +32,8 @@ pub enum Trial {
     StorageRefuses,
     /// The node loses power and starts again while the cluster is disarmed
     Restart,
+    /// It starts again while the storage refuses writes
+    RestartRefused,
     /// node-1 hangs, starts from its disk again, and later takes its instance back. Run it before any other failover
     Returns,
     /// The node hangs
@@ -160,6 +162,7 @@ impl Trial {
                 StorageAway,
                 StorageRefuses,
                 Restart,
+                RestartRefused,
                 Returns,
                 Hang,
                 Hot,
@@ -186,6 +189,7 @@ impl Trial {
             Trial::StorageAway => faults::storage_away(lab, &moving).await,
             Trial::StorageRefuses => faults::storage_refuses(lab, &moving).await,
             Trial::Restart => faults::restart(lab, &moving).await,
+            Trial::RestartRefused => faults::restart_refused(lab, &moving).await,
             Trial::Returns => faults::returns(lab, moving).await,
             Trial::Hang | Trial::Hot => {
                 lab.fault(moving.from, Fault::Hang).await?;

@@ -56,7 +56,7 @@ impl Lab {
             .await
     }
 
-    async fn maintenance(&self, machine: u8, switch: &str) -> Result<(), DemoError> {
+    pub(super) async fn maintenance(&self, machine: u8, switch: &str) -> Result<(), DemoError> {
         let node = format!("node-{machine}");
         self.members
             .cluster
@@ -92,7 +92,7 @@ impl Lab {
         self.end_maintenance(machine).await
     }
 
-    async fn end_maintenance(&self, machine: u8) -> Result<(), DemoError> {
+    pub(super) async fn end_maintenance(&self, machine: u8) -> Result<(), DemoError> {
         self.await_health().await?;
         self.maintenance(machine, "off").await
     }
@@ -202,5 +202,6 @@ pub(super) async fn restart_spare(lab: &Lab, mut before: Moving) -> Result<Strin
     let (machine, seen) = (before.from, lab.console(before.from)?.len());
     lab.restart_server(machine, || setup::set_firmware(&lab.dir, machine, Firmware::Uefi)).await?;
     lab.says(machine, seen, "from its local disk").await?;
+    lab.task(1, "is-former-spare").await?;
     lab.stayed(&before).await.map(|()| format!("node-{machine} started from its own disk, and is healthy"))
 }

@@ -28,6 +28,21 @@ pub enum Install {
 }
 
 impl Install {
+    /// Installs its packages beside the directory `lab`, unless they are there.
+    ///
+    /// # Errors
+    /// [`DemoError`] with what the script said.
+    pub fn fetch(self, lab: &Path) -> Result<(), DemoError> {
+        run(&mut self.script("base", lab), None)
+    }
+
+    /// One of `chaos-tests/lab/debian`, with its first two arguments.
+    fn script(self, name: &str, lab: &Path) -> Command {
+        let mut script = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("lab/debian").join(name));
+        script.arg(packages(lab)).arg(crate::command::word(&self));
+        script
+    }
+
     /// The least that holds the system, and 100 MiB of changes or a second kernel.
     pub fn disk_mib(self) -> u64 {
         match self {
@@ -85,6 +100,10 @@ pub(super) fn layout(disks: LocalDisks) -> Layout {
         ask_every: std::time::Duration::from_millis(500),
         ..OUTSIDE
     }
+}
+
+fn packages(lab: &Path) -> PathBuf {
+    lab.with_file_name("debian")
 }
 
 pub(super) fn disk_file(lab: &Path, machine: u8) -> PathBuf {
@@ -152,7 +171,7 @@ pub(in crate::lab) fn install(
     volume: &Path,
 ) -> Result<Vec<(String, Vec<u8>)>, DemoError> {
     (1..=MACHINES).try_for_each(|machine| wipe(lab, disks, machine))?;
-    let (configs, packages) = (lab.join("rack/agents"), lab.with_file_name("debian"));
+    let configs = lab.join("rack/agents");
     for (number, machine) in (1..).zip(machines) {
         let (file, config) =
             (configs.join(format!("node-{number}.toml")), agent_config(number, machine, layout(disks)));
@@ -161,8 +180,8 @@ pub(in crate::lab) fn install(
             .map_err(system("write the agents' configuration"))?;
     }
     let build = |config: &Path, args: &str, image: &Path, mib: u64| {
-        let mut build = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("lab/debian/build"));
-        build.arg(&packages).arg(crate::command::word(&disks.install)).args([agent, config]).arg(args);
+        let mut build = disks.install.script("build", lab);
+        build.args([agent, config]).arg(args);
         run(build.arg(image).arg(mib.to_string()), None)
     };
     // With dracut, the command line may name no MAC: a spare that restarts has it too.
@@ -176,7 +195,7 @@ pub(in crate::lab) fn install(
     if disks.install != Install::Debian {
         set_firmware(lab, 1, Firmware::Uefi)?;
     }
-    let mut served = vec![("upgrade.deb", packages.join("upgrade.deb"))];
+    let mut served = vec![("upgrade.deb", packages(lab).join("upgrade.deb"))];
     if disks.with_peer {
         let image = lab.join("rack/debian");
         build(&configs, "", &image, disks.install.disk_mib())?;
