@@ -249,6 +249,10 @@ impl Devices {
                 is_recorded => break is_recorded,
             }
         };
+        if Self::status()?.0 == Health::LocalFailed {
+            self.wait_for_volume(true)?;
+            return Err(io::Error::other("the disk has just failed, so writes stay with the volume"));
+        }
         let target = self.target(Table::Tracking);
         mapper::load(MIRROR, &target)?;
         Self::freeze()?;
