@@ -3,6 +3,7 @@
 use crate::brain::{impure, unshown, variants, wildcards_are_denied};
 use crate::circles::circles;
 use crate::habits::{LINES_MAX, sleeps, stopped_clocks, too_long, unfinished};
+use crate::pinned::{self, Pin};
 use crate::planted::{of_operator, of_simulator, unproven};
 use crate::source::{bare, code_of, tests_of};
 use crate::star::star;
@@ -164,4 +165,25 @@ fn and_tests_are_found_however_their_module_is_declared() {
 fn and_strings_and_comments_are_no_code() {
     let text = "a \"b \\\" c\" d // e\nf r#\"g \" h\"# i '\"' j /* k\n */ l 'm";
     assert_eq!(bare(text), "a  d \nf  i  j \n l 'm");
+}
+
+#[test]
+fn on_a_serialized_name_that_changes() {
+    let source = |name: &str, variant: &str| {
+        let derive = "#[derive(Serialize)] #[serde(tag = \"do\", rename_all = \"snake_case\")]";
+        pinned::types(&format!("{derive} enum {name} {{ {variant} }} struct Private {{ a: u8 }}")).unwrap()
+    };
+    let old = source("Command", "ByHand { who: u8 }");
+    assert_eq!(old.iter().map(Pin::line).collect::<Vec<_>>(), ["type Command: by_hand by_hand.who tag=do"]);
+    let lost = |name, variant| pinned::lost(&old, &source(name, variant)).len();
+    assert_eq!(lost("Command", "Manual { who: u8 }"), 1);
+    assert_eq!(lost("Command", "ByHand { user: u8 }"), 1);
+    assert_eq!(lost("Command", "ByHand { who: u8 }, Added"), 0);
+    assert_eq!(lost("Entry", "#[serde(rename = \"by_hand\")] Manual { who: u8 }"), 0);
+
+    let metric = |row: &str| pinned::metrics(row).collect::<Vec<_>>();
+    let old = metric("| `ha_a` | gauge | node, reason | Text. |");
+    assert_eq!(old, [Pin::parse("metric ha_a: node reason").unwrap()]);
+    assert_eq!(pinned::lost(&old, &metric("| `ha_b` | gauge | node, reason | Text. |")), old);
+    assert_eq!(pinned::lost(&old, &metric("| `ha_a` | gauge | node | Text. |")), old);
 }

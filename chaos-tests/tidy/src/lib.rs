@@ -9,11 +9,14 @@ mod circles;
 mod fires;
 mod habits;
 mod manifest;
+mod pinned;
 mod planted;
 mod repository;
 mod source;
 mod star;
 mod texts;
+
+use pinned::Pin;
 
 /// Scenarios that there must be at least.
 const SCENARIOS_MIN: usize = 40;
@@ -48,6 +51,27 @@ fn new_variants_make_the_compiler_ask() {
 
 fn is_brain(path: &str) -> bool {
     BRAIN.iter().any(|folder| path.starts_with(folder))
+}
+
+#[test]
+fn every_serialized_name_is_pinned() {
+    const FILE: &str = "chaos-tests/released/pinned-names.txt";
+    let sources = repository::ending(".rs").filter(|(path, _)| source::is_product(path));
+    let mut found: Vec<Pin> = sources.flat_map(|(_, text)| pinned::types(text).unwrap()).collect();
+    found.extend(pinned::metrics(repository::text("docs/METRICS.md")));
+    found.sort();
+    let golden = repository::text(FILE);
+    let pinned: Vec<Pin> = golden.lines().filter_map(Pin::parse).collect();
+    let lost = pinned::lost(&pinned, &found);
+    none(lost.iter().map(|pin| format!("`{}` has lost a name: keep it with #[serde(rename)]", pin.line())));
+    if std::env::var_os("UPDATE_EXPECT").is_some() {
+        let others = golden.lines().filter(|line| Pin::parse(line).is_none()).map(str::to_owned);
+        let text: String = others.chain(found.iter().map(Pin::line)).map(|line| line + "\n").collect();
+        std::fs::write(repository::root().join(FILE), text).unwrap();
+    } else {
+        let missing = found.iter().filter(|pin| !pinned.contains(pin));
+        none(missing.map(|pin| format!("{FILE} lacks `{}`: run `make fix`", pin.line())));
+    }
 }
 
 #[test]

@@ -1,17 +1,25 @@
 //! The files of this repository.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::{fs, io};
 
 /// Every text file by its path from the root: what git ignores as built is left out, hidden folders are not.
 static FILES: LazyLock<BTreeMap<String, String>> = LazyLock::new(|| {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let root = root();
     let mut found = BTreeMap::new();
     read(&root, &root, &mut found).unwrap_or_else(|error| panic!("read {}: {error}", root.display()));
     found
 });
+
+pub(crate) fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+pub(crate) fn text(path: &str) -> &'static str {
+    FILES.get(path).unwrap_or_else(|| panic!("{path} is missing"))
+}
 
 fn read(root: &Path, folder: &Path, found: &mut BTreeMap<String, String>) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {

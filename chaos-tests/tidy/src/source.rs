@@ -2,7 +2,12 @@
 
 /// True if nothing but tests is in such a file.
 pub(crate) fn is_test_file(path: &str) -> bool {
-    path.contains("/tests/") || path.ends_with("/tests.rs")
+    path.contains("/tests/") || path.ends_with("tests.rs")
+}
+
+/// True for the source of what is shipped.
+pub(crate) fn is_product(path: &str) -> bool {
+    path.contains("/src/") && !path.starts_with("chaos-tests/") && !is_test_file(path)
 }
 
 /// The test code of a file: all of it below `tests/`, else what follows `#[cfg(test)]`.

@@ -147,6 +147,30 @@ pub(super) async fn document() -> Json<utoipa::openapi::OpenApi> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
+
+    /// Generated clients name their methods and types after these.
+    #[test]
+    fn routes_and_schemas_are_pinned() {
+        let description = serde_json::to_value(description()).unwrap();
+        let entries = |value: &serde_json::Value| value.as_object().unwrap().clone().into_iter();
+        let mut found = BTreeSet::new();
+        for (path, methods) in entries(&description["paths"]) {
+            found.extend(entries(&methods).map(|(method, operation)| {
+                format!("route {path} {method}: {}", operation["operationId"].as_str().unwrap())
+            }));
+        }
+        found
+            .extend(entries(&description["components"]["schemas"]).map(|(name, _)| format!("schema {name}")));
+        let golden =
+            include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../chaos-tests/released/pinned-names.txt"));
+        let is_api = |line: &&str| line.starts_with("route ") || line.starts_with("schema ");
+        let pinned: BTreeSet<String> = golden.lines().filter(is_api).map(str::to_owned).collect();
+        let (lost, new) =
+            (Vec::from_iter(pinned.difference(&found)), Vec::from_iter(found.difference(&pinned)));
+        assert!(lost.is_empty(), "these are gone from the API: {lost:#?}");
+        assert!(new.is_empty(), "add these to chaos-tests/released/pinned-names.txt: {new:#?}");
+    }
 
     #[test]
     fn every_route_is_described() {
