@@ -133,7 +133,7 @@ fmt-check:
 	$(CARGO) fmt --all --check
 
 .PHONY: lint-scripts
-lint-scripts: ## ruff and mypy on every Python script, shellcheck on every shell script
+lint-scripts: ## ruff and mypy on all Python, shellcheck on all shell scripts, eslint on all JavaScript
 	@.ci/timed $@ .ci/lint-scripts
 
 tidy:

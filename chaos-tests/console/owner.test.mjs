@@ -56,6 +56,7 @@ test('an owner’s console', async (t) => {
     await until('the leader listens', async () => (await ask('ann', '/v1/instances/web-1/console')).headers['x-console']?.startsWith('connected'));
     serial.socket.write('\x1b[1;32m[  OK  ]\x1b[0m Started <b>postgres</b>.\x07\r\nweb-1 login: ');
     await page.shows('[  OK  ] Started <b>postgres</b>.\nweb-1 login:', '.term');
+    // eslint-disable-next-line no-control-regex -- the terminal's escape sequences are the subject
     assert.match(await hactl('ann', 'instance', 'console', 'web-1', '--once'), /\x1b\[1;32m\[ {2}OK/);
     assert.equal((await ask('tom', '/v1/instances/web-1/console')).status, 403);
   });
